@@ -7,7 +7,6 @@ import re
 
 from ourodb.base import limits
 from ourodb.base.observe.metrics import STEPS
-from ourodb.cluster.gossip.features import RELEASE_5, RELEASE_6, RELEASE_7
 from ourodb.postgres import activity_file, folder, stored_settings, xids
 from ourodb.postgres.library import SOURCES
 from ourodb.replication.kv.messages import protocol
@@ -67,9 +66,6 @@ def header() -> str:
         "STATEMENT_TEXT_BYTES": activity_file.STATEMENT_TEXT_BYTES,
         "SESSIONS_LISTED_MAX": limits.SESSIONS_LISTED_MAX,
         "TABLE_SLOTS": activity_file.TABLE_SLOTS,
-        "RELEASE_5": RELEASE_5,
-        "RELEASE_6": RELEASE_6,
-        "RELEASE_7": RELEASE_7,
     }
     strings = {
         "VALUE_MOVED": protocol.MOVED,

@@ -27,15 +27,12 @@ from ourodb.replication.kv.messages.protocol import (
     NEW,
     NEWEST,
     OK,
-    PROPOSED,
     REQUEST,
     SCAN,
 )
 
-PAUSED, DONE, SHARES_TIMESTAMP = 100, 101, 102
+PAUSED, DONE = 100, 101
 AT_LOCK, ASKED, ANSWERED = "before the cache's lock", "the request travels", "the answer travels"
-AT_TIMESTAMP = "it waits for another's timestamp request"
-PAUSES = {PAUSED: AT_LOCK, SHARES_TIMESTAMP: AT_TIMESTAMP}
 
 Operation = Generator[str, None, Any]
 Span = tuple[bytes, bytes]
@@ -74,25 +71,22 @@ class Store:
 
     Attributes:
         acknowledged_us: the latest commit of which a client knows.
-        given_up_us: the latest commit whose client has left. An earlier proposal moves there.
         rows_max: of one answer.
-        reads_between: a scan also gives the rows between its spans, as a replica of 0.3.0 does.
+        reads_between: a scan also gives the rows between its spans.
         neighbours_status: of the answers to scans with ``NO_WAIT``.
         neighbours_asked: the rows that each of these scans has asked for.
-        all_serve, invalidations: other servers may commit; and the time and the invalidation of each such commit.
-        moments: those that reads have had. While all serve, only these are fit to be used again.
+        invalidations: the time and the invalidation of each commit of another server.
+        moments: those that reads have had. Only these are fit to be used again.
     """
 
     def __init__(self) -> None:
         self.now_us = self.acknowledged_us = 1
-        self.given_up_us = 0
         self.times = [0]
         self.states: list[dict[bytes, bytes]] = [{}]
         self.rows_max = 100
         self.reads_between = False
         self.neighbours_status = protocol.BUSY
         self.neighbours_asked: list[int] = []
-        self.all_serve = False
         self.invalidations: list[tuple[int, bytes]] = []
         self.moments = [NEW]
 
@@ -115,7 +109,6 @@ class Store:
         self, writes: Rows, emptied: tuple[bytes, ...] = (), invalidation: bytes = b""
     ) -> None:
         """An invalidation may name more keys than it must."""
-        assert self.all_serve
         self.invalidations.append(
             (self.commit(writes, emptied), invalidation or invalidation_of(sorted(writes), emptied))
         )
@@ -125,26 +118,17 @@ class Store:
         keys = sorted(writes)
         self.invalidations.append((self.commit({}), values_of(at_us, keys, [writes[key] for key in keys])))
 
-    def closed(self, moment: int) -> int:
-        """The latest time that may stand for a moment."""
-        if moment & PROPOSED:
-            moment = max(moment & ~PROPOSED, self.given_up_us)
-        return min(moment or self.now_us, self.now_us)
-
     def read(
         self, verb: int, flags: int, count: int, moment: int, cells: list[Any]
     ) -> tuple[int, bytes, int]:
         """The answer's moment, cells and flags."""
-        moment = self.now_us if moment == NEWEST else self.closed(moment)
-        if verb == protocol.MOMENT and self.all_serve:
+        moment = self.now_us if moment == NEWEST else moment
+        if verb == protocol.MOMENT:
             since_us = int.from_bytes(cells[0], "big")
             later = [
                 (at_us.to_bytes(8, "big"), each) for at_us, each in self.invalidations if at_us > since_us
             ]
             return self.now_us, protocol.encode_cells(chain([bytes(protocol.HEAD_AND_ERA.size)], *later)), 0
-        if verb == protocol.MOMENT:
-            times = [each.to_bytes(8, "big") for each in (self.now_us, self.given_up_us)]
-            return moment, protocol.encode_cells(times), 0
         if verb != SCAN:
             return moment, protocol.encode_cells(map(self.at(moment).get, cells[: self.rows_max])), 0
         assert cells == sorted(cells)
@@ -161,16 +145,12 @@ class Backend:
     Attributes:
         asked: the verbs of its requests.
         statement_us: when the client's statement began. None: each order is a statement.
-        shares_timestamp: it asks for no timestamp itself, but pauses ``AT_TIMESTAMP``, where the test has another
-            backend ask.
-        is_stale: its reads are stale reads, whose bound never ends.
     """
 
     def __init__(self, store: Store, line: socket.socket) -> None:
         self.store = store
         self.asked: list[int] = []
         self.statement_us: int | None = None
-        self.shares_timestamp = self.is_stale = False
         self._line = line
 
     def get(self, *keys: bytes, moment: int = NEW) -> Operation:
@@ -232,7 +212,7 @@ class Backend:
     def _read(
         self, verb: int, pairs: Iterable[Any], moment: int, count: int = 0, flags: int = 0
     ) -> Operation:
-        store, known_us = self.store, max(self.store.acknowledged_us, self.store.given_up_us)
+        store, known_us = self.store, self.store.acknowledged_us
         begun_us = self.statement_us or store.now_us
         known_us = max([known_us, *(at_us for at_us, _ in store.invalidations if at_us <= begun_us)])
         self._order(verb, pairs, moment, count, flags)
@@ -248,9 +228,8 @@ class Backend:
             yield ANSWERED
             self._line.sendall(protocol.encode_answer(request[0], status, *answer))
         *_, closed, cells = request
-        if moment == NEW or PROPOSED <= moment < NEWEST:
-            latest = store.closed(moment)
-            expect(min(known_us, latest) <= closed <= latest, "the moment", known_us, closed, latest)
+        if moment == NEW:
+            expect(known_us <= closed <= store.now_us, "the moment", known_us, closed)
         else:
             assert closed == moment
         store.moments.append(closed)
@@ -258,14 +237,7 @@ class Backend:
 
     def _order(self, verb: int, pairs: Iterable[Any], moment: int, count: int, flags: int = 0) -> None:
         self.store.now_us += 1
-        head = struct.pack(
-            ">QQ???",
-            self.store.now_us,
-            self.statement_us or self.store.now_us,
-            self.shares_timestamp,
-            self.store.all_serve,
-            self.is_stale,
-        )
+        head = struct.pack(">QQ", self.store.now_us, self.statement_us or self.store.now_us)
         body = head + protocol.encode_cells(chain(*pairs))
         self._line.sendall(protocol.encode_answer(count, verb, moment, body, flags))
 
@@ -275,9 +247,9 @@ class Backend:
             assert head, "the backend has crashed"
             size, number, verb, _, flags, count, moment = REQUEST.unpack(head)
             body = self._line.recv(size - REQUEST.size, socket.MSG_WAITALL)
-            if verb not in PAUSES:
+            if verb != PAUSED:
                 return number, verb, flags, count, moment, protocol.decode_cells(body)
-            yield PAUSES[verb]
+            yield AT_LOCK
             self._line.sendall(protocol.encode_answer(0, OK))
 
 

@@ -13,18 +13,12 @@
 #include "base/cache_pages.c"
 #include "base/lines.c"
 #include "base/timestamp_requests.c"
-
-static void share_timestamp(void (*ask)(uint64 *), uint64 *moment);
-#define timestamp_requests_share share_timestamp
 #include "base/connections.c"
 #include "base/gateway.c"
 #include "base/gateway_calls.c"
 #include "base/gateway_reads.c"
 #include "base/gateway_writes.c"
 #include "base/moments.c"
-#include "base/oracle_moments.c"
-#include "base/proposed_moments.c"
-#undef timestamp_requests_share
 
 #include "transaction/cached_reads.c"
 #include "transaction/neighbours.c"
@@ -35,14 +29,12 @@ static void share_timestamp(void (*ask)(uint64 *), uint64 *moment);
 enum {
   VERB_PAUSED = 100,
   VERB_DONE,
-  VERB_SHARES_TIMESTAMP,
   PAIRS_MAX = 256,
   HANG_SECONDS = 120
 };
 
 static Line orders;
 static bool holds_lock;
-static bool shares_timestamp;
 
 /* The sanitizers don't see into shared memory. */
 static void check_pages(void) {
@@ -91,28 +83,12 @@ void LWLockRelease(LWLock *which) {
 
 bool LWLockHeldByMe(LWLock *which) { return holds_lock; }
 
-/* A real wait for another's timestamp request ends by the wall clock, so a
- * schedule couldn't rely on it. timestamp_races.c has those.
- */
-static void share_timestamp(void (*ask)(uint64 *), uint64 *moment) {
-  if (!shares_timestamp) {
-    timestamp_requests_share(ask, moment);
-    return;
-  }
-  tell(VERB_SHARES_TIMESTAMP, 0, (Scanned){0});
-  line_receive(&orders);
-}
-
 /* An order has its verb as its status, and its count as its number. Two times
- * and three flags precede its pairs. */
+ * precede its pairs. */
 static void obey(Answer order) {
   alarm(HANG_SECONDS);
   wall_time = pq_getmsgint64(&order.cells);
   statement_time = pq_getmsgint64(&order.cells);
-  shares_timestamp = pq_getmsgint(&order.cells, 1);
-  bool has_oracle = pq_getmsgint(&order.cells, 1);
-  bool is_stale = pq_getmsgint(&order.cells, 1);
-  moment_methods = has_oracle ? &ORACLE_MOMENTS : &PROPOSED_MOMENTS;
   Pair pairs[PAIRS_MAX];
   int count = 0;
   for (; has_cells(&order); count++) {
@@ -124,8 +100,6 @@ static void obey(Answer order) {
   moment = order.moment;
   result = (Scanned){.pairs = pairs};
   Verb verb = (Verb)order.status;
-  if (is_stale)
-    moment_resolve_stale(&moment, INT_MAX);
   if (setjmp(on_error))
     moment = 0;
   else if (verb == VERB_GET)
@@ -157,7 +131,6 @@ int main(int count, char **arguments) {
   MaxBackends = count - 2;
   uses_cache = true;
   moments_init();
-  proposed_moments_init();
   last_commit = shared_memory(sizeof *last_commit);
   neighbours_init();
   on_startup();

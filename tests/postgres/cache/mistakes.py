@@ -8,7 +8,7 @@ from typing import NamedTuple
 from tests.postgres.cache import schedules
 
 CACHE, MAP, PAGES = "base/cache.c", "base/cache_map.c", "base/cache_pages.c"
-MOMENTS, PROPOSED, ORACLE = "base/moments.c", "base/proposed_moments.c", "base/oracle_moments.c"
+MOMENTS = "base/moments.c"
 READS, NEIGHBOURS = "transaction/cached_reads.c", "transaction/neighbours.c"
 SKIPPED, ALWAYS, NEVER = "if (!PLANTED) @", "(PLANTED || @)", "(!PLANTED && @)"
 
@@ -241,44 +241,9 @@ MISTAKES = (
     Mistake(
         "commit_is_not_heard",
         schedules.commit_during_a_statement,
-        PROPOSED,
-        "Min(moment_time(*moment), heard)",
-        "PLANTED ? confirmed.moment : @",
-    ),
-    Mistake(
-        "proposal_moves_on",
-        schedules.commit_during_a_statement,
-        PROPOSED,
-        "Min(moment_time(*moment), heard)",
-        "PLANTED ? heard : @",
-    ),
-    Mistake(
-        "proposal_lies_ahead",
-        schedules.commit_during_a_statement,
-        PROPOSED,
-        "Min(moment_time(*moment), heard)",
-        "PLANTED && *moment ? moment_time(*moment) : @",
-    ),
-    Mistake(
-        "shared_timestamp_serves_any_proposal",
-        schedules.shared_timestamp_after_a_client_gave_up,
-        PROPOSED,
-        "moment_time(*moment) < pg_atomic_read_u64(least_proposal)",
-        NEVER,
-    ),
-    Mistake(
-        "least_proposal_is_not_heard",
-        schedules.shared_timestamp_after_a_client_gave_up,
-        PROPOSED,
-        "pg_atomic_monotonic_advance_u64(least_proposal,",
-        SKIPPED,
-    ),
-    Mistake(
-        "stale_read_serves_any_proposal",
-        schedules.stale_read_after_a_client_gave_up,
-        PROPOSED,
-        "heard < pg_atomic_read_u64(least_proposal)",
-        NEVER,
+        MOMENTS,
+        "needed_commit(moment))",
+        "PLANTED ? 0 : @",
     ),
     Mistake(
         "confirmation_outlasts_statement",
@@ -297,21 +262,21 @@ MISTAKES = (
     Mistake(
         "moment_precedes_invalidations",
         schedules.commit_elsewhere,
-        ORACLE,
+        MOMENTS,
         "Moment time = word_in(take_cell(&answer), 0);",
-        "if (PLANTED) moments_note_heard(answer.moment);\n@",
+        "if (PLANTED) pg_atomic_write_u64(last_heard, answer.moment);\n@",
     ),
     Mistake(
         "invalidation_leaves_no_time",
         schedules.racing_miss_of_a_commit_elsewhere,
-        ORACLE,
+        MOMENTS,
         "apply_piece(time, ",
         "apply_piece(PLANTED ? 0 : time, ",
     ),
     Mistake(
         "values_count_as_of_their_timestamp",
         schedules.late_values_from_elsewhere,
-        ORACLE,
+        MOMENTS,
         "word_in(value, 0)",
         "PLANTED ? time : @",
     ),

@@ -7,14 +7,13 @@ from tests.postgres.cache.backends import (
     ANSWERED,
     ASKED,
     AT_LOCK,
-    AT_TIMESTAMP,
     Backend,
     expect,
     finish,
     hold,
 )
 
-from ourodb.replication.kv.messages.protocol import NEWEST, OK, PROPOSED, encode_cells
+from ourodb.replication.kv.messages.protocol import NEWEST, OK, encode_cells
 
 A, B, C = key(1), key(2), key(3)
 OLD, NEW, TOO_LONG = b"old", b"new", bytes(400)
@@ -255,12 +254,8 @@ def other_writers(reader: Backend, *_: Backend) -> None:
 def commit_during_a_statement(writer: Backend, reader: Backend, _: Backend) -> None:
     reader.statement_us = reader.store.now_us
     finish(reader.get(A))
-    reader.asked.clear()
-    at_us = finish(writer.commit({C: NEW}))
+    finish(writer.commit({C: NEW}))
     finish(reader.get(C))
-    finish(reader.get(A, moment=PROPOSED + at_us - 1))
-    finish(reader.get(A, moment=PROPOSED + at_us + 1000))
-    assert not reader.asked
 
 
 def seat_may_be_deposed(reader: Backend, *_: Backend) -> None:
@@ -275,37 +270,10 @@ def seat_may_be_deposed(reader: Backend, *_: Backend) -> None:
         expect(bool(reader.asked), "nobody has confirmed the seat")
 
 
-def shared_timestamp_after_a_client_gave_up(asker: Backend, sharer: Backend, _: Backend) -> None:
-    """The gateway never sees the sharer's proposal, so it can't move it behind the commit."""
-    store, sharer.shares_timestamp = asker.store, True
-    finish(asker.get(A))
-    before_us = store.now_us
-    store.given_up_us = finish(asker.commit({C: NEW}))
-    for proposed_us in (before_us, store.given_up_us):
-        sharer.asked.clear()
-        read = hold(sharer.get(A, C, moment=PROPOSED + proposed_us), AT_TIMESTAMP)
-        finish(asker.get(A))
-        finish(read)
-    assert not sharer.asked
-
-
-def stale_read_after_a_client_gave_up(asker: Backend, reader: Backend, _: Backend) -> None:
-    """The reader's proposal precedes the commit of a terminated session. A later one needs no request."""
-    store, reader.is_stale = asker.store, True
-    finish(asker.get(A))
-    before_us = store.now_us
-    store.given_up_us = finish(asker.commit({C: NEW}))
-    finish(asker.get(A))
-    finish(reader.get(A, C, moment=PROPOSED + before_us))
-    reader.asked.clear()
-    finish(reader.get(A, C, moment=PROPOSED + store.now_us))
-    assert not reader.asked
-
-
 def commit_elsewhere(asker: Backend, sharer: Backend, _: Backend) -> None:
     """The sharer reads at each pause of the timestamp request that brings the invalidation, and after it."""
     store = asker.store
-    store.all_serve, sharer.statement_us = True, store.now_us
+    sharer.statement_us = store.now_us
     finish(sharer.get(A))
     store.commit_elsewhere({A: NEW})
     for _pause in asker.get(C):
@@ -315,7 +283,6 @@ def commit_elsewhere(asker: Backend, sharer: Backend, _: Backend) -> None:
 
 def racing_miss_of_a_commit_elsewhere(asker: Backend, reader: Backend, third: Backend) -> None:
     """A backend that has asked for the timestamp is stopped, and holds nobody up."""
-    asker.store.all_serve = True
     stopped = hold(third.get(C), ASKED)
     read = hold(hold(reader.get(A), ANSWERED), ANSWERED)
     asker.store.commit_elsewhere({A: NEW})
@@ -328,7 +295,6 @@ def racing_miss_of_a_commit_elsewhere(asker: Backend, reader: Backend, third: Ba
 def late_values_from_elsewhere(reader: Backend, *_: Backend) -> None:
     """They fill their commit's holes, but not the one that a later commit has made."""
     store = reader.store
-    store.all_serve = True
     store.commit_elsewhere({A: NEW, C: NEW})
     first_us = store.now_us
     store.commit_elsewhere({A: OLD})
@@ -343,7 +309,6 @@ def late_values_from_elsewhere(reader: Backend, *_: Backend) -> None:
 def wide_invalidation_from_elsewhere(reader: Backend, *_: Backend) -> None:
     """It names a whole cached table, which an old snapshot then reads again."""
     store, keys = reader.store, [key(at) for at in range(12)]
-    store.all_serve = True
     store.states[0].update(dict.fromkeys(keys, OLD))
     finish(reader.scan(TABLE))
     store.commit_elsewhere(dict.fromkeys(keys, NEW), invalidation=encode_cells(TABLE))

@@ -23,11 +23,11 @@ from tests.postgres.cache.mistakes import MISTAKES, Mistake
 from tests.postgres.cache.schedules import ROWS, TABLE, crowd
 
 from ourodb.replication.kv.messages.invalidations import ALL_KEYS
-from ourodb.replication.kv.messages.protocol import BUSY, HISTORY_GONE, MOVED, NEW, OK, PROPOSED, encode_cells
+from ourodb.replication.kv.messages.protocol import BUSY, HISTORY_GONE, MOVED, NEW, OK, encode_cells
 
 pytestmark = pytest.mark.slow
 
-SEEDS = range(200 if os.environ.get("OURO_FULL") else 6)
+SEEDS = range(200 if os.environ.get("OURO_FULL") else 12)
 SPACES = {space(254): space(255), space(255): space(256)[:-1], space(256): space(257)}
 """With their ends. One end is short, and one prefix ends with a zero."""
 PIECES = (b"\0", b"\0", b"\1", b"a", b"\xff")
@@ -93,10 +93,7 @@ class Load:
         store.rows_max, store.reads_between = chance.choice((1, 3, 100)), chance.random() < 0.2
         store.neighbours_status = chance.choice((OK, OK, OK, BUSY, HISTORY_GONE))
         backend.statement_us = chance.choice((backend.statement_us, store.now_us))
-        earlier = max(1, chance.choice(store.times[-10:]) - chance.randrange(2))
-        moment = chance.choice((NEW, PROPOSED + store.now_us, store.now_us, earlier))
-        if store.all_serve:
-            moment = chance.choice((NEW, chance.choice(store.moments[-10:])))
+        moment = chance.choice((NEW, chance.choice(store.moments[-10:])))
         if (kind := chance.random()) < 0.25:
             return self.commit(backend)
         if kind < 0.5:
@@ -108,7 +105,7 @@ class Load:
         running = [self.operation(backend) for backend in backends]
         places = range(len(backends))
         for at in self.chance.choices(places, [3**at for at in places], k=steps):
-            if backends[at].store.all_serve and self.chance.random() < 0.02:
+            if self.chance.random() < 0.02:
                 self.commit_elsewhere(backends[at].store)
             if next(running[at], None) is None:
                 running[at] = self.operation(backends[at])
@@ -116,11 +113,9 @@ class Load:
             finish(operation)
 
 
-@pytest.mark.parametrize("all_serve", [False, True], ids=["one server", "many"])
 @pytest.mark.parametrize("seed", SEEDS)
-def test_racing_reads_equal_the_history(cache_driver: Path, seed: int, all_serve: bool) -> None:
+def test_racing_reads_equal_the_history(cache_driver: Path, seed: int) -> None:
     with started(cache_driver, 4) as backends:
-        backends[0].store.all_serve = all_serve
         Load(seed).race(backends[:-1], 5000)
 
 

@@ -121,7 +121,7 @@ WARM_REVOKE = Mistake(
     "rights_precede_moment",
     None,
     "transaction/catalog_version.c",
-    "if (goes_back) *moment",
+    "*moment = limit;",
     "if (!PLANTED) @",
 )
 """No script has the wait between a plan's check of its rights and its moment, so this needs a schedule."""
@@ -142,13 +142,13 @@ OF_SERVERS = {
         ("release_precedes_entry", "servers/lock_proxy.c", "servers_await_entry(", "if (!PLANTED) @"),
         (
             "stale_misses_commit",
-            "base/oracle_moments.c",
-            "catch_up_to(servers_last_commit());",
+            "base/moments.c",
+            "moments_catch_up(servers_last_commit());",
             "if (!PLANTED) @",
         ),
         (
             "stale_moment_precedes_catalog",
-            "base/oracle_moments.c",
+            "base/moments.c",
             "timestamp_requests_share_since(since_ns",
             "static Moment first; if (PLANTED) { *moment = first = first ?: gateway_last_heard(); return; } @",
         ),

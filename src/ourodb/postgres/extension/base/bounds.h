@@ -180,9 +180,6 @@ enum {
 /* The catalog and sequences. */
 enum {
     SCAN_PAIRS_MAX = BOUND(2000, 11),
-    OIDS_RESERVED = BOUND(8192, 16),
-    NUMBERS_MIN = BOUND(32, 2), /* Numbers in a sequence's reservation. */
-    NUMBERS_MAX = BOUND(32768, 8),
     COUNTED_NUMBERS_MAX = BOUND(1024, 4),      /* Numbers in one request to a sequence's leader. */
     NOTIFICATIONS_MAX = BOUND(2048, 2),        /* Notifications in one message to the other servers. */
     NOTIFICATION_BYTES_MAX = 128 << 10,        /* Such a message ends once its texts exceed this. */
@@ -224,13 +221,10 @@ enum {
     TABLESAMPLE_SPARE_ROWS = 256, /* SYSTEM_ROWS chooses among twice its rows, and so many more. */
 };
 
-/* With one server, so long a commit of DDL holds up all statements. A commit waits longer for their keys. */
-enum { DDL_BARRIER_WAIT_MS = 1000 };
-
 /* So long a rollback waits until all servers can see that its global id has ended. */
 enum { XID_ABORT_WAIT_MS = 5000 };
 
-/* Locks among many servers. */
+/* Locks among the servers. */
 enum {
     LOCK_ANSWER_MS = 5000,            /* How long beyond lock_timeout a lock waits for a server that doesn't answer. */
     BATCH_LOCKS_MAX = BOUND(2048, 5), /* Locks in one broadcast. */

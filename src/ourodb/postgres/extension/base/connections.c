@@ -80,7 +80,6 @@ void connection_leave_extra(void) {
 }
 
 /* The server's last moment and DDL may have come through another gateway, so this one is told whenever they have moved.
- * A cluster's only server has neither extra gateways nor a head, and so never has anything to tell.
  */
 static void name_last_timestamp(Line *line) {
     OracleTime timestamp = line->is_extra ? servers_last_timestamp() : (OracleTime){0};

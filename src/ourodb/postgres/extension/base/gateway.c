@@ -22,7 +22,7 @@ ClusterState gateway_cluster(void) {
     line_add_head(line, (Request){.verb = VERB_LEVEL});
     Answer answer = answer_accepted(line_await(line));
     Bytes incarnation = take_cell(&answer);
-    ClusterState cluster = {answer.level, .has_full_disk = take_cell(&answer).length > 0};
+    ClusterState cluster = {.has_full_disk = take_cell(&answer).length > 0};
     cluster.incarnation = word_in(incarnation, 0);
     cluster.seats = take_cell(&answer);
     return cluster;

@@ -19,7 +19,6 @@ Bytes gateway_count(Bytes key, Bytes counting);
 
 /* What the node knows of the cluster (VERB_LEVEL). */
 typedef struct {
-    int level;
     uint64 incarnation;
     bool has_full_disk;
     Bytes seats;

@@ -4,22 +4,15 @@
 
 #include "utils/timestamp.h"
 
-static Answer await_rows(Line *line, Moment *moment) {
-    TimestampTz sent = GetCurrentTimestamp();
-    Answer answer = answer_accepted(line_await(line));
-    moments_note_read(moment, answer.moment, sent);
-    return answer;
-}
-
 static int flags_of(Moment moment) { return moment_is_past(moment) ? FLAG_PAST : 0; }
 
 int gateway_get_some(Connection connection, Moment *moment, Pair *pairs, int count) {
     Assert(count > 0);
-    moment_methods->before_read(moment);
+    moment_resolve(moment);
     Line *line = connection_line(connection);
     line_add_request(line, (Request){.verb = VERB_GET, .flags = flags_of(*moment), .moment = *moment}, pairs,
                      Min(count, BATCH_KEYS_MAX));
-    Answer answer = await_rows(line, moment);
+    Answer answer = answer_accepted(line_await(line));
     int filled = 0;
     while (filled < count && has_cells(&answer)) pairs[filled++].value = take_cell(&answer);
     Assert(!has_cells(&answer));
@@ -50,7 +43,7 @@ static Scanned take_scanned(Answer answer, bool is_backward, int count_max, Byte
 static Scanned scan_spans(Connection connection, Moment *moment, const Span *spans, int count, int flags,
                           int count_max) {
     Assert(count > 0 && count_max > 0);
-    moment_methods->before_read(moment);
+    moment_resolve(moment);
     Line *line = connection_line(connection);
     bool is_backward = flags & FLAG_BACKWARD;
     Request request = {.verb = VERB_SCAN, .flags = flags | flags_of(*moment), .rows_max = count_max, .moment = *moment};
@@ -61,7 +54,7 @@ static Scanned scan_spans(Connection connection, Moment *moment, const Span *spa
         Span span = spans[is_backward ? count - 1 - i : i];
         line_add_pairs(line, &(Pair){span.first, span.end}, 1);
     }
-    Answer answer = await_rows(line, moment);
+    Answer answer = answer_accepted(line_await(line));
     return take_scanned(answer, is_backward, count_max, is_backward ? spans[count - 1].first : spans[count - 1].end);
 }
 
@@ -86,7 +79,7 @@ int gateway_get_parts(Moment moment, Pair *pairs, int count) {
     Line *line = connection_line(CONNECTION_MAIN);
     Request request = {.verb = VERB_GET, .mode = part_count, .flags = FLAG_EACH | flags_of(moment), .moment = moment};
     line_add_request(line, request, pairs, count);
-    Answer answer = await_rows(line, &moment);
+    Answer answer = answer_accepted(line_await(line));
     int filled = 0;
     for (int first = 0; first < count; first += part_keys) {
         Answer part;
@@ -110,7 +103,7 @@ static Scanned *scan_parts(Moment moment, const Span *spans, int part_count, int
     request.cell_bytes = size_of_pairs(bounds, count);
     line_add_head(line, request);
     line_add_pairs(line, bounds, count);
-    Answer answer = await_rows(line, &moment);
+    Answer answer = answer_accepted(line_await(line));
     Scanned *scanned = palloc0_array(Scanned, part_count);
     for (int i = 0; i < part_count; i++) {
         Answer part;

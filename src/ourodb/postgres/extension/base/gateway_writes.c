@@ -2,7 +2,10 @@
 
 #include "gateway_writes.h"
 
+#include <unistd.h>
+
 #include "cache.h"
+#include "servers.h"
 
 #include "access/subtrans.h"
 #include "access/xact.h"
@@ -41,7 +44,7 @@ void gateway_check_lock_timeout(TimestampTz since) {
 /* Sleeps in PostgreSQL's lock manager, where its deadlock detector, lock_timeout and pg_locks see the wait. */
 static void wait_for_holder(Line *line, TransactionId holder, TimestampTz since) {
     wait_count++;
-    moment_methods->before_lock_wait();
+    moments_before_lock_wait();
     /* A newer answer outdates the holder, and a wait for it could look like a deadlock. */
     if (line->inbox.len > 0 || line_fill_inbox(line, 0)) return;
     gateway_check_lock_timeout(since);
@@ -68,7 +71,7 @@ static bool lock_keys(Connection connection, Pair *pairs, int count, LockTupleMo
     Assert(answer.status == ANSWER_OK || flags & FLAG_NO_WAIT);
     if (answer.status == ANSWER_BUSY) return false;
     for (int i = 0; i < count; i++) pairs[i].value = take_cell(&answer);
-    moment_methods->note_lock(&answer, since);
+    moments_note_lock(&answer);
     return true;
 }
 
@@ -94,7 +97,11 @@ bool gateway_has_locks(Connection connection) { return gateway_lines[connection]
 
 void gateway_unlock(Connection connection, SubTransactionId first) {
     Line *line = &gateway_lines[connection];
-    if (line->is_committing) moment_methods->abandon_commit(line);
+    /* The backend gives up a commit whose outcome it hasn't heard. The store may still commit, and the cache would never
+     * hear of that. The seat may go on even after a broken line, so end the server: the postmaster takes this exit code for
+     * a crash.
+     */
+    if (line->is_committing) _exit(2);
     if (connection == CONNECTION_MAIN) connection_forget_load(first);
     if (connection == CONNECTION_MAIN && first == InvalidSubTransactionId) has_flushed_writes = false;
     if (!gateway_has_locks(connection) || line->savepoint < first) return;
@@ -147,12 +154,11 @@ void gateway_send_reads(Moment moment, const Span *spans, int count, int flags) 
     if (flags & FLAG_EARLY) answer_accepted(line_await(line));
 }
 
-void gateway_check_commit_bytes(Size bytes) {
+static void check_commit_bytes(Size bytes) {
     if (REQUEST_HEAD_BYTES + bytes > COMMIT_BYTES_MAX)
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
                 errmsg("the transaction writes more than OuroDB's limit of %d MiB", COMMIT_BYTES_MAX >> 20),
-                errhint("Use several transactions. The rows of tables have no such limit once `ouro upgrade` has "
-                        "finished."));
+                errhint("Use several transactions."));
 }
 
 /* Returns the spans that a commit removes from this server's cache as a whole: the spaces that it makes or drops, and
@@ -176,7 +182,7 @@ Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, 
     Span *whole = list_whole_spans(connection, fates, fate_count, &whole_count);
     Line *line = connection_line(connection);
     Size size = size_of_pairs(fates, fate_count) + size_of_pairs(writes, write_count);
-    gateway_check_commit_bytes(size);
+    check_commit_bytes(size);
     /* A client that has heard of its termination must find nothing committed. */
     CHECK_FOR_INTERRUPTS();
     /* The backend keeps its table locks until the outcome is final. If it exits instead, the gateway ends the seat. */
@@ -184,7 +190,6 @@ Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, 
     ExitOnAnyError = true;
     HOLD_INTERRUPTS();
     cache_begin_commit(whole, whole_count, writes, write_count);
-    TimestampTz sent = GetCurrentTimestamp();
     line->is_committing = true;
     line->savepoint = InvalidSubTransactionId;
     line_add_head(line, (Request){.verb = VERB_COMMIT, .fate_count = fate_count, .cell_bytes = size});
@@ -193,8 +198,8 @@ Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, 
     Answer answer = line_await(line);
     line->is_committing = false;
     observation_count++;
-    if (answer.status == ANSWER_OK && whole_count + write_count > 0) moment_methods->note_commit(answer.moment);
-    cache_end_commit(answer.status == ANSWER_OK ? moments_note_present(answer.moment, sent) : 0);
+    if (answer.status == ANSWER_OK && whole_count + write_count > 0) servers_note_commit(answer.moment);
+    cache_end_commit(answer.status == ANSWER_OK ? answer.moment : 0);
     RESUME_INTERRUPTS();
     ExitOnAnyError = exits_on_error;
     pfree(whole);

@@ -40,9 +40,6 @@ void gateway_load(const Pair *pairs, int count);
  */
 void gateway_send_reads(Moment moment, const Span *spans, int count, int flags);
 
-/* Raises 54000 if one commit can't take so much. */
-void gateway_check_commit_bytes(Size bytes);
-
 /* Commits spaces' `fates` and ascending `writes`, and returns the time. No interrupt ends the wait for the outcome.
  * A commit of the main connection includes the writes of gateway_flush.
  */

@@ -37,12 +37,12 @@
  *   object_scans.c  wraps those that read, and keeps a pointer in their scan    only the tests
  *   object_changes.c  wraps those that change and lock a row                    only the tests
  *   xmins.c         replaces how slots and PL/pgSQL read system columns          only the tests
- *   sequences.c     keeps a reservation in the middle of a sequence's page       itself, at each use of the page
+ *   sequences.c     reads and sets the row in a sequence's page                  itself, at each use of the page
  *
  *   public name                   what we take it for                            checked by
  *   rd_refcnt                     counts the uses of a table (copying.c)         check_table_uses
  *   fmgr_hook                     may replace the function (extensions.c)        check_function_hook
- *   funcformat                    outlasts the planner (sequences.c)             check_call_format
+ *   funcformat                    outlasts the planner (counted_sequences.c)     check_call_format
  *   SharedInvalidMessageCounter   counts invalidations (catalog_version.c)       check_invalidations
  *
  * A new catalog has no sequence that the start could look at.
@@ -152,7 +152,7 @@ static const struct {
     BUILTIN(F_BRIN_SUMMARIZE_RANGE, brin_summarize_range),
     BUILTIN(F_BRIN_DESUMMARIZE_RANGE, brin_desummarize_range),
     BUILTIN(F_GIN_CLEAN_PENDING_LIST, gin_clean_pending_list),
-    /* sequences.c: the store reserves numbers. */
+    /* counted_sequences.c: a sequence's leader counts. */
     BUILTIN(F_NEXTVAL, nextval_oid),
     BUILTIN(F_SETVAL_REGCLASS_INT8, setval_oid),
     BUILTIN(F_SETVAL_REGCLASS_INT8_BOOL, setval3_oid),
@@ -188,10 +188,9 @@ static const struct {
     BUILTIN(F_PG_EXPORT_SNAPSHOT, pg_export_snapshot),
     BUILTIN(F_PG_CURRENT_SNAPSHOT, pg_current_snapshot),
     BUILTIN(F_TXID_CURRENT_SNAPSHOT, pg_current_snapshot),
-    /* commits.c: the store decides a commit. */
+    /* xid_functions.c: ids rise over all servers. */
     BUILTIN(F_PG_XACT_STATUS, pg_xact_status),
     BUILTIN(F_TXID_STATUS, pg_xact_status),
-    /* xid_functions.c: ids rise over all servers. xid_epochs.c: a move raises those of one server. */
     BUILTIN(F_PG_CURRENT_XACT_ID, pg_current_xact_id),
     BUILTIN(F_TXID_CURRENT, pg_current_xact_id),
     BUILTIN(F_PG_CURRENT_XACT_ID_IF_ASSIGNED, pg_current_xact_id_if_assigned),

@@ -9,66 +9,36 @@
 /* A read timestamp: the time in microseconds as of which a read sees the store; or a mark of protocol.h. */
 typedef uint64 Moment;
 
-/* Whether the gateway has yet to take the moment, or to confirm one that the backend has proposed. */
+/* Marks an open moment that has the time of its opening in the other bits. The gateway never gets one. */
+#define MOMENT_OPENED UINT64CONST(0x2000000000000000)
+
+/* Whether the backend has yet to take the moment. */
 static inline bool moment_is_open(Moment moment) {
-    return moment == MOMENT_NEW || (moment != MOMENT_NEWEST && moment & MOMENT_PROPOSED);
+    return moment == MOMENT_NEW || (moment != MOMENT_NEWEST && moment & MOMENT_OPENED);
 }
 
-static inline Moment moment_time(Moment moment) {
-    return moment == MOMENT_NEW ? MOMENT_NEWEST : moment & ~MOMENT_PROPOSED;
-}
+/* For comparisons: an open moment will be no earlier than any time that this server has used. */
+static inline Moment moment_time(Moment moment) { return moment_is_open(moment) ? MOMENT_NEWEST : moment; }
 
 /* The past moment that a user has named (as_of.h), or MOMENT_NEW. It may precede the cache and the gateway. */
 extern Moment gateway_past_moment;
 
 static inline bool moment_is_past(Moment moment) { return moment == gateway_past_moment && moment != MOMENT_NEW; }
 
-/* How a server gets its moments. One server has proposed_moments.c, and each of many has oracle_moments.c. */
-typedef struct {
-    /* Closes a moment that is open. */
-    void (*resolve)(Moment *moment);
-    /* The same for a stale read. It needs no request if one has left since that time (timestamp_requests.h). */
-    void (*resolve_since)(Moment *moment, int64 since_ns);
-    /* Closes an open moment, unless the answer to the coming read can do that. */
-    void (*before_read)(Moment *moment);
-    /* Returns whether a starting plan takes its moment now, and so has to check the moment against its catalog.
-     * `is_first`: no earlier plan has had this snapshot. `is_needed`: the plan can't do with the values of its locks.
-     */
-    bool (*before_plan)(Moment *moment, bool is_first, bool is_needed);
-    /* Prepares the cache and the catalog for a read as of a commit's time. */
-    void (*catch_up)(Moment time);
-
-    /* Hears of each time in an answer of the gateway. */
-    void (*note_time)(Moment time);
-    /* gateway_last_heard, or the time of a later value that this backend has locked. A read as of then must catch up.
-     */
-    Moment (*last_seen)(void);
-
-    /* Further flags for a lock of a table's rows. */
-    int row_lock_flags;
-    /* Runs before the backend sleeps for a row's holder. */
-    void (*before_lock_wait)(void);
-    /* Takes the answer to a lock request that left at `sent`. The caller has taken the values from the answer. */
-    void (*note_lock)(Answer *answer, TimestampTz sent);
-
-    /* Hears the time of a commit with writes, before the cache gets these. */
-    void (*note_commit)(Moment time);
-    /* A time that no commit in this server's cache or catalog exceeds. */
-    Moment (*last_commit)(void);
-    /* Runs if the backend gives up a commit whose outcome it hasn't heard. May end the server. */
-    void (*abandon_commit)(const Line *line);
-} MomentMethods;
-
-/* Set once, at the server's start. */
-extern const MomentMethods *moment_methods;
-
-/* The latest time that any backend has heard from the gateway. Each commit that begins now gets a later one. While all
- * nodes serve, it is the last moment whose invalidations the cache has.
- */
+/* The server's last moment, whose invalidations the cache has. Each commit that begins now gets a later time. */
 Moment gateway_last_heard(void);
+/* gateway_last_heard, or the time of a later value that this backend has locked. A read as of then must catch up. */
+Moment moments_last_seen(void);
 
-/* A proposed moment that has all that any client was shown, and no commit that begins later. It takes no request. */
-Moment gateway_propose_moment(void);
+/* A moment that opens now. It takes no request. Two such moments differ by the microseconds between them. */
+Moment moment_open(void);
+
+/* Advances the server's last moment by a new timestamp request, and waits until the server has that moment's catalog.
+ */
+void moment_refresh(void);
+
+/* Prepares the cache and the catalog for a read as of a commit's time. */
+void moments_catch_up(Moment time);
 
 /* A closed moment that has all commits which have ended by now. Clients may keep it: no later server commits
  * before it.
@@ -79,9 +49,9 @@ Moment moment_durable(void);
 void moment_resolve(Moment *moment);
 
 /* Closes an open moment for a stale read, which may lack what other servers have committed in the last `staleness_ms`.
- * Returns false, and leaves the moment as it is, if the usual way must close it or costs no more.
+ * It leaves the moment open if the usual way must close it or costs no more.
  */
-bool moment_resolve_stale(Moment *moment, int staleness_ms);
+void moment_resolve_stale(Moment *moment, int staleness_ms);
 
 /* The backend may have learned of a commit. So its next query takes a new timestamp, even as a stale read. */
 void gateway_expire_timestamp(void);
@@ -91,7 +61,7 @@ void moments_note_wait_for_client(void);
 void gateway_count_outside_calls(int change);
 /* A number that rises whenever this backend may have learned what another session has done, or has committed. */
 uint64 gateway_observation_count(void);
-/* While all nodes serve and this is set, a lock that has to wait first closes that moment. */
+/* While this is set, a lock that has to wait first closes that moment. */
 extern Moment *gateway_moment_of_wait;
 
 /* Runs a wait for DDL that has committed already. Unlike other sleeps, this one keeps the statement's timestamp: with a
@@ -114,16 +84,8 @@ void moments_note_reader_of_series(const Moment *moment);
 
 /* What follows is for the gateway's client alone. */
 void moments_init(void);
-/* Advances gateway_last_heard. */
-void moments_note_heard(Moment time);
-/* Records a time that the gateway's clock showed between a request, which left at `sent`, and its answer. */
-Moment moments_note_present(Moment present, TimestampTz sent);
-/* Records the moment at which the gateway has answered a read. That closes the read's moment, if it is open. */
-void moments_note_read(Moment *moment, Moment answered, TimestampTz sent);
-void moments_close(Moment *moment, Moment answered);
-/* Records that the gateway has just confirmed the seat, and asks whether that still serves for a moment. */
-void moments_note_confirmed(Moment moment);
-bool moments_is_confirmed(const Moment *moment);
-/* A time that an open moment has to reach, so that it has this server's commits. */
-Moment moments_needed_commit(const Moment *moment);
+/* Runs before the backend sleeps for a row's holder. */
+void moments_before_lock_wait(void);
+/* Takes the answer to a lock request, from which the caller has taken the values. */
+void moments_note_lock(Answer *answer);
 extern uint64 observation_count;

@@ -35,9 +35,6 @@ void process_ids_init(void) {
                             &server_number, 0, 0, server_of_pid(PG_INT32_MAX), PGC_POSTMASTER, 0, NULL, NULL, NULL);
     DefineCustomBoolVariable("ourodb.local_views", "Shows only this server's processes, locks and counters.", NULL,
                              &local_views, false, PGC_SUSET, 0, NULL, NULL, NULL);
-}
-
-void process_ids_translate(void) {
     next_methods = PqCommMethods;
     methods = *next_methods;
     methods.putmessage = on_message;

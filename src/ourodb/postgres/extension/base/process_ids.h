@@ -1,4 +1,4 @@
-/* The process ids that clients see. While all nodes serve, the server's number stands above the operating system's id.
+/* The process ids that clients see. The server's number stands above the operating system's id.
  *
  * PostgreSQL itself goes on using the operating system's ids, so they are translated wherever they reach a client.
  */
@@ -9,7 +9,7 @@
 
 #include "protocol.h"
 
-/* This server's number, unique among the running ones (server_numbers.py). It is 0 with one server. */
+/* This server's number, unique among the running ones (server_numbers.py). */
 extern int server_number;
 
 /* ourodb.local_views: the session gets PostgreSQL's own functions for sessions, locks and counters. */
@@ -20,6 +20,5 @@ static inline int32 cluster_pid(int32 local) { return server_number << LOCAL_PID
 static inline int32 local_pid(int32 pid) { return pid & ((1 << LOCAL_PID_BITS) - 1); }
 static inline int server_of_pid(int32 pid) { return Max(pid, 0) >> LOCAL_PID_BITS; }
 
-void process_ids_init(void);
 /* Shows clients the cluster's process ids, in place of the operating system's. */
-void process_ids_translate(void);
+void process_ids_init(void);

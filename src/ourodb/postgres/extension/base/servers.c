@@ -2,7 +2,6 @@
 
 #include "servers.h"
 
-#include "errors.h"
 #include "shared_memory.h"
 
 #include "miscadmin.h"
@@ -13,7 +12,6 @@
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
-bool all_serve;
 bool is_standby;
 char *standby_id;
 bool is_follower;
@@ -33,8 +31,6 @@ static struct {
 
 void servers_init(void) {
     static char *first_entry;
-    DefineCustomBoolVariable("ourodb.all_serve", "Other nodes run servers of the same databases.", NULL, &all_serve,
-                             false, PGC_POSTMASTER, 0, NULL, NULL, NULL);
     DefineCustomStringVariable("ourodb.catalog_moment", "As of which this server has copied the catalog.", NULL,
                                &catalog_moment, "0", PGC_POSTMASTER, GUC_NO_SHOW_ALL, NULL, NULL, NULL);
     DefineCustomStringVariable("ourodb.catalog_entry", "The last entry of the catalog's log in that copy.", NULL,
@@ -107,8 +103,4 @@ void servers_open(void) { pg_atomic_write_u64(&shared->opened, GetCurrentTimesta
 bool servers_were_open_at(TimestampTz time) {
     TimestampTz opened = pg_atomic_read_u64(&shared->opened);
     return opened != 0 && (opened <= time || GetCurrentTimestamp() < opened);
-}
-
-void servers_require_one(const char *feature) {
-    if (all_serve) refuse(psprintf("%s while all nodes serve", feature), "`ouro servers one` goes back to one server.");
 }

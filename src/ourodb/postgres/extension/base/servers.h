@@ -1,4 +1,4 @@
-/* How far this server has followed the others, while all nodes serve. docs/internals/servers.md has the rules. */
+/* How far this server has followed the others. docs/internals/servers.md has the rules. */
 
 #pragma once
 
@@ -6,10 +6,7 @@
 
 #include "datatype/timestamp.h"
 
-/* Whether all nodes run PostgreSQL. It never changes while a server runs. */
-extern bool all_serve;
-
-/* Whether the cluster is a standby, whose servers store nothing; and if so, its id. They never change either. */
+/* Whether the cluster is a standby, whose servers store nothing; and if so, its id. They never change while a server runs. */
 extern bool is_standby;
 extern char *standby_id;
 
@@ -18,7 +15,7 @@ extern bool is_follower;
 
 void servers_init(void);
 
-/* The moment as of which a new server adopts all catalogs. A cluster's only server has MOMENT_NEW. */
+/* The moment as of which a new server adopts all catalogs. */
 uint64 servers_catalog_moment(void);
 
 /* The entries of the catalog's log: the last that a moment of this server covers, and the last in its catalog. */
@@ -50,6 +47,3 @@ uint64 servers_release_count(void);
 
 void servers_open(void);
 bool servers_were_open_at(TimestampTz time);
-
-/* Refuses a feature that works only with one server. */
-void servers_require_one(const char *feature);

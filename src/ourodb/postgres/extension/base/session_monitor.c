@@ -135,7 +135,7 @@ static void write_report(StringInfo line) {
             sessions = lappend(sessions, entry);
     }
     list_sort(sessions, compare_transaction_starts);
-    /* While all nodes serve, this finds the function that asks all servers. */
+    /* This finds the function that asks all servers. */
     FmgrInfo blocking_pids;
     fmgr_info(F_PG_BLOCKING_PIDS, &blocking_pids);
     appendStringInfo(line, "{\"count\":%d,\"sessions\":[", list_length(sessions));

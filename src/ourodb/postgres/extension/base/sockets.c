@@ -41,7 +41,7 @@ pgsocket sockets_connect(const char *path) {
 static int is_socket(const struct dirent *entry) { return entry->d_name[0] != '.'; }
 
 pgsocket sockets_connect_extra(const char *first_path) {
-    if (!all_serve || (MyBackendType != B_BACKEND && !IsParallelWorker())) return PGINVALID_SOCKET;
+    if (MyBackendType != B_BACKEND && !IsParallelWorker()) return PGINVALID_SOCKET;
     char folder[MAXPGPATH], path[2 * MAXPGPATH] = "";
     snprintf(folder, sizeof folder, "%s.d", first_path);
     struct dirent **entries;

@@ -1,7 +1,6 @@
 /* Asks the status workers of the cluster's servers (kv/gateway/servers/status_requests.py).
  *
- * Requests and replies pass between releases. They hold structures as they lie in memory, also PostgreSQL 18's. So a
- * changed structure needs a new kind, which waits for its feature level: an older worker fails at it.
+ * Requests and replies hold structures as they lie in memory, also PostgreSQL 18's.
  */
 
 #pragma once

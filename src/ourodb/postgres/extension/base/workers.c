@@ -2,6 +2,8 @@
 
 #include "workers.h"
 
+#include "bounds.h"
+
 #include "miscadmin.h"
 #include "nodes/pg_list.h"
 #include "postmaster/interrupt.h"
@@ -12,9 +14,9 @@ enum { OWN_WORKERS = 8 };
 
 int workers_of_users;
 
-void workers_reserve(int lock_proxy_count) {
+void workers_reserve(void) {
     workers_of_users = max_worker_processes;
-    SetConfigOption("max_worker_processes", psprintf("%d", workers_of_users + OWN_WORKERS + lock_proxy_count),
+    SetConfigOption("max_worker_processes", psprintf("%d", workers_of_users + OWN_WORKERS + LOCK_PROXIES_MAX),
                     PGC_POSTMASTER, PGC_S_OVERRIDE);
 }
 

@@ -10,7 +10,7 @@
 extern int workers_of_users;
 
 /* Raises max_worker_processes at the server's start, so that parallel plans leave room for the extension's workers. */
-void workers_reserve(int lock_proxy_count);
+void workers_reserve(void);
 
 /* Describes a worker that runs an exported function once. It has shared memory, and may connect to a database. */
 BackgroundWorker worker_named(const char *name, const char *function);

@@ -16,7 +16,6 @@
 #include "../transaction/catalog_log.h"
 #include "../transaction/descriptors.h"
 #include "../transaction/oids.h"
-#include "../transaction/server_methods.h"
 #include "../transaction/transaction.h"
 #include "catalog_changes.h"
 #include "catalog_chunks.h"
@@ -94,7 +93,7 @@ static void check_new_oids(Relation catalog, CatalogChanges changes) {
     qsort(former, list_length(changes.removed), sizeof(Oid), oid_cmp);
     foreach_ptr(HeapTupleData, row, changes.added) {
         if (!bsearch(GETSTRUCT(row), former, list_length(changes.removed), sizeof(Oid), oid_cmp))
-            oid_methods->check_own(oid_of(row));
+            oids_check_own(oid_of(row));
     }
 }
 
@@ -115,7 +114,7 @@ static bool publish_rows(HTAB *answers, Oid oid) {
     }
     foreach_ptr(HeapTupleData, row, changes.added) {
         if (is_local(answers, catalog, row)) {
-            server_methods->check_temporary_row(answers, oid, row);
+            temporary_check_own_row(answers, oid, row);
             continue;
         }
         if (oid == RelationRelationId) add_relation(catalog, (Form_pg_class)GETSTRUCT(row));
@@ -135,8 +134,7 @@ static void publish_estimates(Oid relation) {
     transaction_put(catalog_key(MyDatabaseId, KEY_ESTIMATES, relation), estimates);
     Form_pg_class form = (Form_pg_class)GETSTRUCT(row);
     RelationFlags flags = {form->relhasindex, form->relhasrules, form->relhastriggers};
-    server_methods->add_note(NOTE_FLAGS, (Bytes){(char *)&relation, sizeof relation},
-                             (Bytes){(char *)&flags, sizeof flags});
+    catalog_log_note(NOTE_FLAGS, (Bytes){(char *)&relation, sizeof relation}, (Bytes){(char *)&flags, sizeof flags});
 }
 
 /* Drops the spaces whose empty local files PostgreSQL is about to delete. */
@@ -145,14 +143,13 @@ static void drop_spaces(void) {
     int count = smgrGetPendingDeletes(true, &files);
     for (int i = 0; i < count; i++) {
         if (files[i].dbOid != MyDatabaseId || files[i].relNumber < FirstNormalObjectId) continue;
-        oid_methods->reserve();
         transaction_drop_space(space_of(MyDatabaseId, files[i].relNumber));
         descriptor_delete(files[i].relNumber);
     }
 }
 
 static void publish_catalogs(List *catalogs) {
-    migration_prepare_commit(catalogs);
+    migration_check_commit(catalogs);
     /* Toasted values need a snapshot. */
     PushActiveSnapshot(GetTransactionSnapshot());
     HTAB *answers = temporary_answers();
@@ -166,7 +163,6 @@ static void publish_catalogs(List *catalogs) {
     if (!has_changed) return;
     /* PostgreSQL would run ON COMMIT after the store's commit, when a user's mistake there would end the server. */
     PreCommit_on_commit_actions();
-    oid_methods->reserve();
     transaction_changes_catalog();
 }
 
@@ -179,7 +175,7 @@ void catalog_publish(void) {
     if (catalogs) publish_catalogs(catalogs);
     List *relations = changed_relations();
     foreach_oid(relation, relations) publish_estimates(relation);
-    server_methods->note_caches();
+    catalog_log_note(NOTE_CACHES, (Bytes){"", 0}, changed_caches());
     drop_spaces();
     MemoryContextSwitchTo(outer);
 }

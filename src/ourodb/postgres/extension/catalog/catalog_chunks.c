@@ -2,7 +2,6 @@
 
 #include "catalog_chunks.h"
 
-#include "../base/release.h"
 #include "../transaction/transaction.h"
 
 #include "access/detoast.h"
@@ -26,10 +25,6 @@ void catalog_chunks_put(Bytes key, Bytes row) {
         transaction_put(key, row);
         return;
     }
-    if (!raise_to_format_4())
-        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-                errmsg("a catalog row of %d bytes is over OuroDB's limit of %d MiB", row.length, VALUE_BYTES_MAX >> 20),
-                errhint("It fits once `ouro upgrade` has finished."));
     transaction_put(key, with_number((Bytes){&(char){MARK}, 1}, row.length));
     for (int at = 0; at < row.length; at += ROW_CHUNK_BYTES)
         transaction_put(key_of_chunk(key, at), (Bytes){row.data + at, Min(row.length - at, ROW_CHUNK_BYTES)});

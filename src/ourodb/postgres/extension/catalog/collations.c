@@ -6,7 +6,6 @@
 
 #include "collations.h"
 
-#include "../base/release.h"
 #include "../format/layouts.h"
 #include "locales.h"
 #include "templates.h"
@@ -70,7 +69,6 @@ static void set_option(CreatedbStmt *statement, const char *name, const char *va
 
 static void require_locale(const char *category, const char *locale) {
     if (!has_files(locale)) return;
-    require_release_5("a database with a locale of libc");
     if (locale_hold(locale)) return;
     ereport(ERROR, errcode(ERRCODE_WRONG_OBJECT_TYPE), errmsg("invalid %s locale name: \"%s\"", category, locale),
             errdetail("Neither the cluster nor the server's machine has this locale."),
@@ -90,7 +88,6 @@ void collations_prepare_database(CreatedbStmt *statement) {
         set_option(statement, "locale_provider", provider);
     }
     if (!provider) provider = collprovider_name(inherited);
-    if (is_named(provider, "icu")) require_release_5("a database with a locale of ICU");
     const char *collate = locale_of(statement, "lc_collate");
     const char *ctype = locale_of(statement, "lc_ctype");
     if (is_named(provider, "builtin") && !has_language(collate) && !has_language(ctype)) return;
@@ -116,21 +113,11 @@ void collations_note_row(Oid catalog, HeapTuple row) {
     if (catalog == TypeRelationId) hold_collation(((Form_pg_type)GETSTRUCT(row))->typcollation);
 }
 
-static bool compares_bytes(Oid function, void *context) {
-    return function == F_TEXTEQ || function == F_TEXTNE || function == F_BPCHAREQ || function == F_BPCHARNE ||
-           function == F_TEXTCAT;
-}
-
 static bool hold_collations_in(Node *node, void *context) {
     if (!node) return false;
     List *collations =
         IsA(node, RowCompareExpr) ? ((RowCompareExpr *)node)->inputcollids : list_make1_oid(exprInputCollation(node));
-    foreach_oid(collation, collations) {
-        hold_collation(collation);
-        if (collation_is_built_in(collation)) continue;
-        if (get_collation_isdeterministic(collation) && check_functions_in_node(node, compares_bytes, NULL)) continue;
-        require_release_5(psprintf("collation \"%s\" in an expression of an index", get_collation_name(collation)));
-    }
+    foreach_oid(collation, collations) hold_collation(collation);
     return expression_tree_walker(node, hold_collations_in, context);
 }
 

@@ -1,4 +1,4 @@
-/* Gives all servers their sequences' numbers from one counter, while all nodes serve.
+/* Gives all servers their sequences' numbers from one counter.
  *
  * If each server counted on its own page, two would give the same number. So the leader of the sequence's key counts
  * (counters.c). PostgreSQL's own nextval must still run, since it checks rights and keeps currval. A backend therefore
@@ -18,18 +18,28 @@
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_sequence.h"
+#include "catalog/pg_type.h"
 #include "commands/sequence.h"
 #include "common/int.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
+#include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
+#include "optimizer/planner.h"
+#include "parser/parse_coerce.h"
 #include "storage/lmgr.h"
 #include "utils/acl.h"
+#include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
+
+/* As many as PostgreSQL logs in advance. */
+enum { LOGGED_NUMBERS = 32 };
+
+static planner_hook_type next_planner;
 
 static bool is_counted(Relation relation) {
     return relation->rd_rel->relkind == RELKIND_SEQUENCE && sequence_is_in_store(relation);
@@ -45,24 +55,61 @@ static int64 give_counted(Relation sequence) {
     bool has_last = has_next && !pg_sub_s64_overflow(next, ((Form_pg_sequence)GETSTRUCT(row))->seqincrement, &last);
     ReleaseSysCache(row);
     sequence_lock_value(sequence);
-    SequenceState after =
-        taken.was_cached ? sequence_state(sequence) : (SequenceState){taken.last_value, .is_called = true};
-    sequence_set_page(sequence, has_last ? (SequenceValue){last, true} : (SequenceValue){next, !has_next}, NUMBERS_MIN);
+    SequenceValue after = taken.was_cached ? sequence_read_page(sequence) : (SequenceValue){taken.last_value, true};
+    sequence_set_page(sequence, has_last ? (SequenceValue){last, true} : (SequenceValue){next, !has_next},
+                      LOGGED_NUMBERS);
     while (nextval_internal(RelationGetRelid(sequence), false) != next || !has_next) CHECK_FOR_INTERRUPTS();
     /* A transaction that has locked the sequence already may go on to copy the page. */
-    sequence_set_page(sequence, (SequenceValue){after.last_value, after.is_called}, 0);
+    sequence_set_page(sequence, after, 0);
     sequence_unlock_value(sequence);
     return next;
 }
 
 /* PostgreSQL's own call raises the errors. */
-static int64 next_counted(Oid oid, bool checks_rights) {
+int64 sequence_next(Oid oid, bool checks_rights) {
     Relation sequence = try_relation_open(oid, RowExclusiveLock);
     bool may_count = sequence && is_counted(sequence) && !XactReadOnly && !IsInParallelMode() &&
                      (!checks_rights || pg_class_aclcheck(oid, GetUserId(), ACL_USAGE | ACL_UPDATE) == ACLCHECK_OK);
     int64 value = may_count ? give_counted(sequence) : nextval_internal(oid, checks_rights);
     if (sequence) relation_close(sequence, NoLock);
     return value;
+}
+
+Datum sequence_nextval(PG_FUNCTION_ARGS) {
+    Node *call = fcinfo->flinfo ? fcinfo->flinfo->fn_expr : NULL;
+    bool is_identity = call && IsA(call, FuncExpr) && ((FuncExpr *)call)->funcformat == COERCE_SQL_SYNTAX;
+    PG_RETURN_INT64(sequence_next(PG_GETARG_OID(0), !is_identity));
+}
+
+Datum sequence_nextval_by_name(PG_FUNCTION_ARGS) {
+    PG_RETURN_INT64(sequence_next(DatumGetObjectId(text_regclass(fcinfo)), true));
+}
+
+static bool has_identity(Node *node, void *context) {
+    if (!node) return false;
+    if (IsA(node, Query)) return query_tree_walker((Query *)node, has_identity, context, 0);
+    return IsA(node, NextValueExpr) || expression_tree_walker(node, has_identity, context);
+}
+
+/* An identity column needs no right on its sequence. Its call has a format that the parser never gives to nextval. */
+static Node *with_nextval_calls(Node *node, void *context) {
+    if (!node) return NULL;
+    if (IsA(node, Query)) return (Node *)query_tree_mutator((Query *)node, with_nextval_calls, context, 0);
+    if (!IsA(node, NextValueExpr)) return expression_tree_mutator(node, with_nextval_calls, context);
+    NextValueExpr *identity = (NextValueExpr *)node;
+    Const *sequence =
+        makeConst(REGCLASSOID, -1, InvalidOid, sizeof(Oid), ObjectIdGetDatum(identity->seqid), false, true);
+    FuncExpr *call = makeFuncExpr(F_NEXTVAL, INT8OID, list_make1(sequence), InvalidOid, InvalidOid, COERCE_SQL_SYNTAX);
+    return coerce_type(NULL, (Node *)call, INT8OID, identity->typeId, -1, COERCION_ASSIGNMENT, COERCE_IMPLICIT_CAST,
+                       -1);
+}
+
+Node *sequences_with_calls(Node *expression) { return with_nextval_calls(expression, NULL); }
+
+static PlannedStmt *plan(Query *query, const char *text, int options, ParamListInfo parameters) {
+    bool may_write = query->commandType != CMD_SELECT || query->hasModifyingCTE || query->querySource != QSRC_ORIGINAL;
+    if (may_write && has_identity((Node *)query, NULL)) query = (Query *)with_nextval_calls((Node *)query, NULL);
+    return next_planner(query, text, options, parameters);
 }
 
 void sequence_refresh(Oid oid) {
@@ -104,7 +151,7 @@ static bool redirect_scans(PlanState *node, void *context) {
 }
 
 /* A fetch by ctid, as in the recheck of an updated row, still reads the page. */
-static void read_from_leaders(QueryDesc *query) {
+void sequences_prepare_query(QueryDesc *query) {
     bool has_sequences = false;
     for (Index i = 0; i < query->estate->es_range_table_size; i++) {
         Relation relation = query->estate->es_relations[i];
@@ -115,8 +162,7 @@ static void read_from_leaders(QueryDesc *query) {
     if (has_sequences) redirect_scans(query->planstate, NULL);
 }
 
-/* Drops the cached numbers that PostgreSQL has dropped. */
-static void forget_numbers(Node *statement) {
+void sequences_after_statement(Node *statement) {
     if (IsA(statement, AlterSeqStmt))
         counter_forget(RangeVarGetRelid(((AlterSeqStmt *)statement)->sequence, NoLock, true));
     if (!IsA(statement, DiscardStmt)) return;
@@ -140,7 +186,7 @@ static Datum last_value(PG_FUNCTION_ARGS) { return read_value(fcinfo, pg_sequenc
 
 static Datum sequence_data(PG_FUNCTION_ARGS) { return read_value(fcinfo, pg_get_sequence_data); }
 
-static Datum set_at_leader(PG_FUNCTION_ARGS) {
+Datum sequence_setval(PG_FUNCTION_ARGS) {
     /* Another backend may be about to take the number that it has put into the page, so setval waits for its turn. */
     LockRelationOid(PG_GETARG_OID(0), RowExclusiveLock);
     LockDatabaseObject(SequenceRelationId, PG_GETARG_OID(0), 0, ExclusiveLock);
@@ -156,21 +202,17 @@ static Datum set_at_leader(PG_FUNCTION_ARGS) {
 }
 
 /* A sequence's key has only its ceiling, so a copy of the database asks the leader for the exact value. */
-static Bytes value_at_leader(Oid template, Pair pair) {
+Bytes sequence_copied_value(Oid template, Pair pair) {
     RelFileNumber sequence = catalog_number_of_key(pair.key, KEY_SEQUENCE);
     return RelFileNumberIsValid(sequence) ? counter_encode(counter_read_in(template, sequence)) : pair.value;
 }
 
-static const SequenceMethods COUNTED_SEQUENCES = {
-    .next = next_counted,
-    .set = set_at_leader,
-    .prepare_query = read_from_leaders,
-    .after_statement = forget_numbers,
-    .copied_value = value_at_leader,
-};
-
 void counted_sequences_init(void) {
-    sequence_methods = &COUNTED_SEQUENCES;
+    next_planner = planner_hook ? planner_hook : standard_planner;
+    planner_hook = plan;
+    builtin_replace(F_NEXTVAL, sequence_nextval);
+    builtin_replace(F_SETVAL_REGCLASS_INT8, sequence_setval);
+    builtin_replace(F_SETVAL_REGCLASS_INT8_BOOL, sequence_setval);
     builtin_replace(F_PG_SEQUENCE_LAST_VALUE, last_value);
     builtin_replace(F_PG_GET_SEQUENCE_DATA, sequence_data);
 }

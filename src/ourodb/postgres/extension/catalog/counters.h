@@ -1,4 +1,4 @@
-/* Takes the numbers of sequences from their leaders, while all nodes serve (kv/replica/counters.py). */
+/* Takes the numbers of sequences from their leaders (kv/replica/counters.py). */
 
 #pragma once
 

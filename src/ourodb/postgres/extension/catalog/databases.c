@@ -8,8 +8,9 @@
 #include "../base/errors.h"
 #include "../feed/slots.h"
 #include "../format/catalog_keys.h"
+#include "../transaction/catalog_log.h"
+#include "../transaction/lock_broadcasts.h"
 #include "../transaction/oids.h"
-#include "../transaction/server_methods.h"
 #include "../transaction/statement.h"
 #include "../transaction/transaction.h"
 #include "collations.h"
@@ -39,7 +40,7 @@ void database_will_be_created(CreatedbStmt *statement) {
 /* The database's lock keeps new sessions away. PostgreSQL itself sees to those of this server. */
 static void require_no_sessions(Oid database, LockRequestKind kind) {
     Oid role = superuser() ? InvalidOid : GetUserId();
-    server_methods->lock((LockRequest){.tag.locktag_field1 = database, .kind = kind, .role = role});
+    lock_broadcasts_take((LockRequest){.tag.locktag_field1 = database, .kind = kind, .role = role});
 }
 
 /* PostgreSQL has yet to refuse a template, and the current database. */
@@ -53,8 +54,7 @@ static void prepare_drop(Oid database) {
 static void copy_template(Oid database) {
     Oid template = get_database_oid(NameStr(template_name), false);
     require_no_sessions(template, REQUEST_NO_SESSIONS);
-    server_methods->add_note(NOTE_TEMPLATE, (Bytes){(char *)&database, sizeof(Oid)},
-                             (Bytes){(char *)&template, sizeof(Oid)});
+    catalog_log_note(NOTE_TEMPLATE, (Bytes){(char *)&database, sizeof(Oid)}, (Bytes){(char *)&template, sizeof(Oid)});
     template_copy(template, database);
 }
 

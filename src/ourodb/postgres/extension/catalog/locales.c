@@ -15,7 +15,6 @@
 #include "../base/files.h"
 #include "../base/gateway.h"
 #include "../base/imports.h"
-#include "../base/release.h"
 #include "../base/servers.h"
 #include "../format/locale_files.h"
 #include "../transaction/statement.h"
@@ -126,7 +125,7 @@ static int count_unpacked(void) {
 /* Whether a locale can be stored now: not during a login, nor while the side connection holds locks. */
 static bool can_store(void) {
     return IsUnderPostmaster && IsNormalProcessingMode() && IsTransactionState() && gateway_is_configured() &&
-           !gateway_has_locks(CONNECTION_SIDE) && release_allows(CAN_STORE_LOCALES);
+           !gateway_has_locks(CONNECTION_SIDE);
 }
 
 bool locale_hold(const char *name) {

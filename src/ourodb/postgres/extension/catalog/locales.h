@@ -15,5 +15,5 @@ void locales_init(void);
 /* Unpacks all stored locales into a new data folder. */
 void locales_adopt(void);
 
-/* Stores a locale unless the store has it. False if it has no files here, or the cluster's upgrade isn't finished. */
+/* Stores a locale unless the store has it. False if it has no files here. */
 bool locale_hold(const char *name);

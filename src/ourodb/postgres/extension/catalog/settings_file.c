@@ -7,7 +7,6 @@
 #include "../base/builtins.h"
 #include "../base/servers.h"
 #include "../transaction/catalog_log.h"
-#include "../transaction/server_methods.h"
 
 #include "miscadmin.h"
 #include "storage/fd.h"
@@ -53,15 +52,15 @@ void settings_take_candidate(void) {
 static Bytes with_zero(const char *text) { return text ? (Bytes){text, strlen(text) + 1} : (Bytes){"", 0}; }
 
 void settings_tell_others(Change change) {
-    server_methods->add_note(NOTE_SETTING, with_zero(change.name), with_zero(change.value));
-    server_methods->require_entry();
+    catalog_log_note(NOTE_SETTING, with_zero(change.name), with_zero(change.value));
+    catalog_log_require_entry();
 }
 
 static Datum reload(PG_FUNCTION_ARGS) {
     /* The catalog's log of a standby cluster has only the primary's entries, so no other server hears of this. */
     if (is_standby) return pg_reload_conf(fcinfo);
-    server_methods->add_note(NOTE_RELOAD, with_zero(NULL), with_zero(NULL));
-    server_methods->require_entry();
+    catalog_log_note(NOTE_RELOAD, with_zero(NULL), with_zero(NULL));
+    catalog_log_require_entry();
     return pg_reload_conf(fcinfo);
 }
 

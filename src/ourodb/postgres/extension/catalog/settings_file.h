@@ -26,6 +26,6 @@ bool change_replaces(Change change, const char *name);
 void settings_write_candidate(Change change);
 void settings_take_candidate(void);
 
-/* While all nodes serve, a change and a reload are notes in the catalog's log, which each applier repeats. */
+/* A change and a reload are notes in the catalog's log, which each applier repeats. */
 void settings_tell_others(Change change);
 void settings_adopt(const Pair *note);

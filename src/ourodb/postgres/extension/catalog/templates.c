@@ -14,7 +14,7 @@
 #include "../large_objects/object_keys.h"
 #include "../transaction/buffer.h"
 #include "../write/builds.h"
-#include "sequences.h"
+#include "counted_sequences.h"
 
 #include "access/htup_details.h"
 #include "miscadmin.h"
@@ -41,7 +41,7 @@ void template_copy_space(Oid template, Oid database, RelFileNumber number, Momen
         Pair *pairs;
         int count = gateway_scan(CONNECTION_MAIN, &moment, &span, false, SCAN_PAIRS_MAX, &pairs);
         for (int i = 0; i < count; i++) {
-            if (number == 0) pairs[i].value = sequence_methods->copied_value(template, pairs[i]);
+            if (number == 0) pairs[i].value = sequence_copied_value(template, pairs[i]);
             build_put(bytes_join(target, bytes_from(pairs[i].key, SPACE_BYTES)), pairs[i].value);
             Form_pg_class named = number == 0 ? template_relation_in(pairs[i]) : NULL;
             if (named) template_copy_space(template, database, named->relfilenode, moment);

@@ -161,14 +161,14 @@ bool temporary_owns_row(HTAB *answers, Relation catalog, HeapTuple row) {
 void temporary_check_own_row(HTAB *answers, Oid catalog, HeapTuple row) {
     if (catalog == InheritsRelationId &&
         !is_temporary(answers, (Object){RelationRelationId, ((Form_pg_inherits)GETSTRUCT(row))->inhparent}))
-        refuse("temporary children of lasting tables while all nodes serve", "Use LIKE in place of INHERITS.");
+        refuse("temporary children of lasting tables", "Use LIKE in place of INHERITS.");
     Form_pg_depend dependency = (Form_pg_depend)GETSTRUCT(row);
     if (catalog != DependRelationId || dependency->refclassid != NamespaceRelationId) return;
     /* A function's arguments are a part of its name, so no other server can make one with the same. */
     if (dependency->classid == ProcedureRelationId && has_temporary_signature(answers, dependency->objid, false))
         return;
     if (!isAnyTempNamespace(dependency->refobjid))
-        refuse("dependents of temporary objects in lasting schemas while all nodes serve", "Create it in pg_temp.");
+        refuse("dependents of temporary objects in lasting schemas", "Create it in pg_temp.");
 }
 
 void temporary_check_dependency(HTAB *answers, HeapTuple row) {

@@ -210,7 +210,7 @@ static Datum emit_message(PG_FUNCTION_ARGS) {
         if (!PG_GETARG_BOOL(0)) PG_RETURN_LSN(lsn_behind(outbox_commit_alone(item)));
         outbox_add(item);
     }
-    PG_RETURN_LSN(lsn_behind(moment_methods->last_seen()));
+    PG_RETURN_LSN(lsn_behind(moments_last_seen()));
 }
 
 void capture_init(void) {

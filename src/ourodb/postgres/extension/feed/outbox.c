@@ -7,7 +7,6 @@
 #include "../base/shared_memory.h"
 #include "../format/rows.h"
 #include "../transaction/global_xids.h"
-#include "../transaction/server_methods.h"
 #include "../transaction/transaction.h"
 #include "slots.h"
 
@@ -174,13 +173,13 @@ Moment outbox_commit_alone(StringInfo item) {
 }
 
 void outbox_take_xid(void) {
-    if (items.count > 0 && slots_are_listening()) server_methods->before_feed();
+    if (items.count > 0 && slots_are_listening()) global_xid_prepare_feed();
 }
 
 void outbox_before_commit(void) {
     if (items.count == 0 || !slots_are_listening()) return;
     /* A slot may have begun to listen since outbox_take_xid. */
-    server_methods->before_feed();
+    global_xid_prepare_feed();
     Pair record = record_of(&items);
     transaction_put(record.key, record.value);
 }

@@ -141,9 +141,7 @@ static const char *shown(const Slot *slot, const char *column) {
         {"datoid", psprintf("%u", slot->database)},
         {"temporary", slot->is_temporary ? "t" : "f"},
         {"active", slot->pid != 0 ? "t" : "f"},
-        /* The id from a server of 0.4.0 would lead pg_terminate_backend to a stranger. */
-        {"active_pid",
-         server_of_pid(slot->pid) != 0 || slot->seat == gateway_seat() ? psprintf("%d", slot->pid) : NULL},
+        {"active_pid", slot->pid != 0 ? psprintf("%d", slot->pid) : NULL},
         {"restart_lsn", slot->is_lost ? NULL : lsn_text(slot->restart)},
         {"confirmed_flush_lsn", slot->is_ready ? lsn_text(slot->confirmed) : NULL},
         {"wal_status", slot->is_lost ? "lost" : "reserved"},

@@ -4,13 +4,11 @@
 
 #include "../base/errors.h"
 #include "../base/process_ids.h"
-#include "../base/release.h"
 #include "../base/servers.h"
 #include "../base/shared_memory.h"
 #include "../base/workers.h"
 #include "../format/rows.h"
 #include "../transaction/lock_broadcasts.h"
-#include "../transaction/server_methods.h"
 #include "../transaction/transaction.h"
 
 #include "access/xact.h"
@@ -225,12 +223,6 @@ static void take(Slot *slot) {
 }
 
 static void check_new(const Slot *wanted) {
-    require_release_5("a replication slot");
-    /* A server of 0.5.0 would take the slot for one of pgoutput, and capture only the published tables. */
-    if (wanted->plugin != PLUGIN_PGOUTPUT && !raise_to_format_4())
-        ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-                errmsg("this output plugin needs the new release on all nodes, and that upgrade is not finished"),
-                errhint("`ouro upgrade` shows what it waits for."));
     if (TransactionIdIsValid(GetTopTransactionIdIfAny()))
         ereport(ERROR, errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
                 errmsg("cannot create logical replication slot in transaction that has performed writes"));
@@ -240,7 +232,7 @@ static void check_new(const Slot *wanted) {
 }
 
 static void start_at_present(Slot *wanted) {
-    server_methods->lock((LockRequest){.tag.locktag_field1 = MyDatabaseId, .kind = REQUEST_NO_WRITERS});
+    lock_broadcasts_take((LockRequest){.tag.locktag_field1 = MyDatabaseId, .kind = REQUEST_NO_WRITERS});
     lock_broadcasts_release();
     slots_await_writers(MyDatabaseId);
     wanted->confirmed = lsn_behind(moment_durable());
@@ -371,7 +363,7 @@ Moment slot_snapshot_moment(const char *name) {
     foreach_ptr(Slot, slot, slots_read()) {
         bool exports = slot->snapshot != 0 && slot->is_ready && !slot->is_lost && slot->database == MyDatabaseId;
         /* This server doesn't know what changed before its start. */
-        exports &= all_serve ? time_before(slot->confirmed) >= servers_catalog_moment() : slot->saved >= PgStartTime;
+        exports &= time_before(slot->confirmed) >= servers_catalog_moment();
         if (exports && strcmp(slot_snapshot_name(slot), name) == 0) return time_before(slot->confirmed);
     }
     ereport(ERROR, errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("snapshot \"%s\" does not exist", name));

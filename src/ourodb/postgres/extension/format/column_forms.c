@@ -9,7 +9,6 @@
 #include "column_forms.h"
 
 #include "../base/relations.h"
-#include "../base/release.h"
 #include "vectors.h"
 #include "weights.h"
 
@@ -202,7 +201,6 @@ static ColumnForm in_order(ColumnForm form, Relation index, Oid collation) {
     Form_pg_index flags = index->rd_index;
     /* A constraint must hold through a change of ICU. */
     bool is_beside = weights_are_of_machine(collation) && (flags->indisunique || flags->indisexclusion);
-    if ((is_beside || flags->indisprimary || flags->indisexclusion) && !raise_to_format_4()) return form;
     return (ColumnForm){is_beside ? FORM_BESIDE : FORM_WEIGHED, .fingerprint = weights_fingerprint(collation),
                         .encoding = form.encoding};
 }
@@ -214,7 +212,7 @@ ColumnForm form_of_new_index(Relation index, const IndexInfo *info, int position
     ColumnForm form = form_by_catalog(index, info, position);
     if (form.form < FORM_EXACT) {
         Encoding encoding = encoding_for(index, info, position);
-        if (!encoding || !raise_to_format_4()) return form;
+        if (!encoding) return form;
         form = (ColumnForm){FORM_EXACT, .encoding = encoding};
     } else if (form.form != FORM_EXACT || !OidIsValid(index->rd_indcollation[position])) {
         return form;

@@ -131,6 +131,7 @@ static bool has_boxes(Relation index, int position) {
     return class != CLASS_UNKNOWN && class < CLASS_TRIGRAMS;
 }
 
+/* The format that 0.5.0 gave an index. A rebuild keeps it, since the index's readers accept only one. */
 static Format former_format_of(Relation index) {
     for (int i = 0; i < index->rd_index->indnkeyatts; i++) {
         if (had_boxes(index, i)) return FORMAT_CELLS;
@@ -138,8 +139,6 @@ static Format former_format_of(Relation index) {
     }
     return FORMAT_EMPTY;
 }
-
-bool gist_was_supported(Relation index) { return former_format_of(index) != FORMAT_EMPTY; }
 
 Format gist_format_of(Relation index) {
     Format former = former_format_of(index);
@@ -168,7 +167,7 @@ static int former_box_column(Relation index, const IndexInfo *info) {
  * its conflicts apart, which one under <> doesn't. Returns -1 if no column gets boxes.
  */
 static int choose_box_column(Relation index, const IndexInfo *info) {
-    if (!info->ii_ExclusionOps && gist_was_supported(index)) return former_box_column(index, info);
+    if (!info->ii_ExclusionOps && former_format_of(index) != FORMAT_EMPTY) return former_box_column(index, info);
     int chosen = former_box_column(index, info);
     for (int i = 0; i < index->rd_index->indnkeyatts; i++) {
         if (!has_boxes(index, i) || is_compared_by_hash(index, info, i)) continue;
@@ -178,32 +177,13 @@ static int choose_box_column(Relation index, const IndexInfo *info) {
     return chosen;
 }
 
-bool gist_has_new_forms(Relation index) {
-    if (gist_format_of(index) != FORMAT_CELLS) return false;
-    IndexInfo *info = BuildDummyIndexInfo(index);
-    if (index->rd_index->indisexclusion)
-        RelationGetExclusionInfo(index, &info->ii_ExclusionOps, &info->ii_ExclusionProcs, &info->ii_ExclusionStrats);
-    int position = choose_box_column(index, info);
-    return position != former_box_column(index, info) ||
-           (position >= 0 && class_has_extents(class_of(index, position)));
-}
-
-static ColumnForm form_beside(Relation index, const IndexInfo *info, int position, int box_column) {
+ColumnForm gist_form_of(Relation index, const IndexInfo *info, int position) {
     ColumnForm nothing = {.form = FORM_NOTHING};
     if (gist_format_of(index) == FORMAT_BORROWED_TERMS)
         return has_terms(index, position) ? (ColumnForm){FORM_EXACT, .fingerprint = class_of(index, position)}
                                           : nothing;
+    int box_column = choose_box_column(index, info);
     if (position == box_column) return (ColumnForm){FORM_NOTHING, .fingerprint = class_of(index, position)};
     /* A later column, as in (place, created_at), would scatter the neighbours. */
     return info->ii_ExclusionOps || position < box_column ? form_by_catalog(index, info, position) : nothing;
-}
-
-ColumnForm gist_form_of(Relation index, const IndexInfo *info, int position) {
-    return form_beside(index, info, position, choose_box_column(index, info));
-}
-
-ColumnForm gist_former_form_of(Relation index, const IndexInfo *info, int position) {
-    ColumnForm form = form_beside(index, info, position, former_box_column(index, info));
-    if (form.form == FORM_NOTHING && form.fingerprint == CLASS_RANGE) form.fingerprint = CLASS_RANGE_BY_START;
-    return form;
 }

@@ -31,17 +31,8 @@ static inline bool class_has_extents(GistClass class) {
 /* The format that suits a GiST or SP-GiST index, or FORMAT_EMPTY if none does. */
 Format gist_format_of(Relation index);
 
-/* Whether gist_form_of differs from gist_former_form_of. 0.5.0 would misread CLASS_RANGE and CLASS_NETWORK. */
-bool gist_has_new_forms(Relation index);
-
-/* Whether 0.5.0 gave an index cells or terms. */
-bool gist_was_supported(Relation index);
-
 /* The form of a column in a new index of that format. The fingerprint of a column with boxes or terms is its class. */
 ColumnForm gist_form_of(Relation index, const IndexInfo *info, int position);
-
-/* The form that 0.5.0 gave a column. */
-ColumnForm gist_former_form_of(Relation index, const IndexInfo *info, int position);
 
 /* The type of the bounds in a column of ranges or multiranges, if a class has coordinates for them. Else InvalidOid. */
 Oid gist_bound_type(Relation index, int position, GistClass class);

@@ -1,9 +1,8 @@
-/* Chooses the format of an index. A format waits until all nodes run the release that brought it. */
+/* Chooses the format of an index. */
 
 #include "index_formats.h"
 
 #include "../base/relations.h"
-#include "../base/release.h"
 #include "gist_classes.h"
 #include "vectors.h"
 
@@ -26,15 +25,6 @@ Format index_newest_format(Relation index) {
     if (is_like_gist && gist_format_of(index) != FORMAT_EMPTY) return gist_format_of(index);
     if (vector_class_of(index).metric != METRIC_NONE) return FORMAT_LISTS;
     return index_first_format(index);
-}
-
-Format index_format_of_build(Relation index) {
-    Format first = index_first_format(index);
-    Format newest = index_newest_format(index);
-    if (newest == first) return first;
-    if (newest == FORMAT_CELLS && !gist_was_supported(index))
-        return gist_has_new_forms(index) && raise_to_format_4() ? newest : first;
-    return release_allows(newest == FORMAT_TERMS ? CAN_STORE_TERMS : CAN_STORE_SEARCH_INDEXES) ? newest : first;
 }
 
 bool index_can_have_format(Relation index, Format format) {

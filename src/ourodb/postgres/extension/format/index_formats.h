@@ -7,11 +7,8 @@
 /* The format of an index without a descriptor. */
 Format index_first_format(Relation index);
 
-/* The format that a build gives an index once the cluster's upgrade is finished. */
+/* The format that a build gives an index. */
 Format index_newest_format(Relation index);
-
-/* The format that a build gives an index now. */
-Format index_format_of_build(Relation index);
 
 /* Whether this release can read an index that is stored in a format. */
 bool index_can_have_format(Relation index, Format format);

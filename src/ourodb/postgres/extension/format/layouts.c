@@ -226,7 +226,6 @@ static void *describe_index(Relation index) {
 static void *describe_table(Relation table) {
     TableLayout *layout = palloc0_object(TableLayout);
     SpaceDescriptor descriptor = read_descriptor(table);
-    layout->has_values_apart = descriptor.format == FORMAT_APART;
     layout->is_spread = descriptor.is_spread;
     /* Each index that we open may bring the news of REINDEX CONCURRENTLY's swap. Then the former key serves as well. */
     Oid primary = RelationGetPrimaryKeyIndex(table, false);

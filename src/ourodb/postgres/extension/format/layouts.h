@@ -71,7 +71,6 @@ typedef struct {
     List *indexes;        /* For each index with a space that writers maintain, its first layout with entries. */
     bool has_exclusion;
     bool has_guards; /* Some index is guarded. */
-    bool has_values_apart;
     bool is_spread;
 } TableLayout;
 

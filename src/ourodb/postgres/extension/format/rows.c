@@ -3,7 +3,6 @@
 #include "rows.h"
 
 #include "../base/gateway.h"
-#include "../base/servers.h"
 
 #include "access/detoast.h"
 #include "access/xact.h"
@@ -96,9 +95,7 @@ HeapTupleFields row_fields(Bytes value) {
     return fields;
 }
 
-static BlockNumber own_epoch(void) {
-    return all_serve ? EpochFromFullTransactionId(GetTopFullTransactionId()) : InvalidBlockNumber;
-}
+static BlockNumber own_epoch(void) { return EpochFromFullTransactionId(GetTopFullTransactionId()); }
 
 bool row_header_is_own(const HeapTupleHeaderData *header) {
     return TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetRawXmin(header)) &&

@@ -2,7 +2,7 @@
  *
  * The key is the table's space, then the primary key or a hidden key (keys.c). The value is a RowHead, then
  * PostgreSQL's heap tuple, which may have compressed values. All is in the byte order of the machine.
- * While all nodes serve, a local id in xmin has its epoch in the block number of t_ctid. That tells the servers apart.
+ * A local id in xmin has its epoch in the block number of t_ctid. That tells the servers apart.
  *
  * A *long value* lies under keys of its own (chunks.h), without its header. The tuple then has HEAP_HASEXTERNAL, and a
  * TOAST pointer with only the sizes. After the tuple come a LongValue for each pointer, and their count as a u16.

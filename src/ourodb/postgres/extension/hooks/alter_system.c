@@ -12,9 +12,8 @@
 
 #include "../base/errors.h"
 #include "../base/gateway.h"
-#include "../base/release.h"
 #include "../catalog/settings_file.h"
-#include "../transaction/server_methods.h"
+#include "../transaction/lock_broadcasts.h"
 
 #include "access/xact.h"
 #include "catalog/pg_parameter_acl.h"
@@ -190,12 +189,10 @@ void alter_system(AlterSystemStmt *statement, bool is_top_level) {
     check_rights(change);
     if (change.name) check_name(change.name);
     if (change.value) check_value(change.name, change.value);
-    /* An older release would serve without the settings, and so without the rules. */
-    require_release_5("ALTER SYSTEM");
     /* Changes take turns, so each trial has all earlier ones. */
     LockRequest turn = {.mode = ExclusiveLock, .kind = REQUEST_LOCK};
     SET_LOCKTAG_OBJECT(turn.tag, InvalidOid, ParameterAclRelationId, InvalidOid, 0);
-    server_methods->lock(turn);
+    lock_broadcasts_take(turn);
     LockAcquire(&turn.tag, turn.mode, false, false);
     settings_write_candidate(change);
     try_candidate(change);

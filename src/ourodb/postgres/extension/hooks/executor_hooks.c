@@ -9,9 +9,9 @@
 #include "../access/scan_plan.h"
 #include "../base/activity.h"
 #include "../base/relations.h"
+#include "../catalog/counted_sequences.h"
 #include "../catalog/counters.h"
 #include "../catalog/imported_snapshots.h"
-#include "../catalog/sequences.h"
 #include "../large_objects/object_functions.h"
 #include "../servers/advisory_locks.h"
 #include "../transaction/cached_reads.h"
@@ -19,18 +19,19 @@
 #include "../transaction/global_locks.h"
 #include "../transaction/lock_broadcasts.h"
 #include "../transaction/rewrites.h"
-#include "../transaction/server_methods.h"
 #include "../transaction/stale_reads.h"
 #include "../transaction/statement.h"
 #include "../write/builds.h"
 #include "../write/copying.h"
 #include "../write/rechecks.h"
 #include "../write/unique_checks.h"
+#include "counted_copy.h"
 #include "kept_results.h"
 #include "parallel_workers.h"
 
 #include "access/table.h"
 #include "access/xact.h"
+#include "commands/defrem.h"
 #include "commands/trigger.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
@@ -106,13 +107,15 @@ static void on_start(QueryDesc *query, int flags) {
     bool needs_moment = scan_plan_apply(query, &catalog, owns_moment && !is_opening_cursor());
     /* At REPEATABLE READ, a foreign key's check must find the row whose deletion it has waited for, and then fail. */
     needs_moment |= IsolationUsesXactSnapshot();
+    /* A plan that reads its only row by locking it may never need a moment, so it starts without the request. */
+    bool takes_moment = needs_moment && moment_is_open(*view.moment);
     /* A moment that lasts for the whole transaction was made stale at its beginning, or stays fresh. */
-    bool takes_moment = needs_moment && !IsolationUsesXactSnapshot() && stale_reads_resolve(view.moment);
-    takes_moment |= moment_methods->before_plan(view.moment, owns_moment, needs_moment);
+    if (takes_moment && !IsolationUsesXactSnapshot()) stale_reads_resolve(view.moment);
+    if (takes_moment) moment_resolve(view.moment);
     if (takes_moment || begins_transaction) catalog_version_limit_moment(&catalog, query->estate, view.moment);
     object_functions_prepare_query(query);
     imported_snapshot_check_query(query);
-    sequence_methods->prepare_query(query);
+    sequences_prepare_query(query);
     catalog_version_expire();
 }
 
@@ -278,12 +281,29 @@ static void take_moment_of_copy(const CopyStmt *copy) {
     if (table_is_stored(table)) {
         ReadView view = view_of(GetActiveSnapshot());
         view_begin(view);
-        moment_methods->before_read(view.moment);
-        server_methods->await_space(relation_space(table));
+        moment_resolve(view.moment);
         catalog_version_expire();
         catalog_version_refresh();
     }
     table_close(table, NoLock);
+}
+
+/* Returns the mode whose conflicting lockers a CONCURRENTLY statement waits for between its transactions. */
+static LOCKMODE concurrent_mode(Node *utility) {
+    if (IsA(utility, IndexStmt)) return ((IndexStmt *)utility)->concurrent ? ShareLock : NoLock;
+    bool is_concurrent = IsA(utility, DropStmt) && ((DropStmt *)utility)->concurrent;
+    foreach_node(DefElem, option, IsA(utility, ReindexStmt) ? ((ReindexStmt *)utility)->params : NIL) {
+        if (strcmp(option->defname, "concurrently") == 0) is_concurrent = defGetBoolean(option);
+    }
+    foreach_node(AlterTableCmd, command, IsA(utility, AlterTableStmt) ? ((AlterTableStmt *)utility)->cmds : NIL) {
+        is_concurrent |= command->subtype == AT_DetachPartition && ((PartitionCmd *)command->def)->concurrent;
+    }
+    return is_concurrent ? AccessExclusiveLock : NoLock;
+}
+
+static void note_concurrently(Node *statement) {
+    LOCKMODE mode = concurrent_mode(statement);
+    if (mode != NoLock) lock_broadcasts_begin_concurrently(mode);
 }
 
 void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext context,
@@ -294,13 +314,13 @@ void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_
     statement.defers_claims = IsA(utility, CopyStmt);
     if (IsA(utility, ConstraintsSetStmt)) rechecks_note_set_constraints();
     if (PlannedStmtRequiresSnapshot(planned)) transaction_begin_moment();
-    server_methods->begin_utility(utility);
+    note_concurrently(utility);
     enter(&statement);
     PG_TRY();
     {
         catalog_version_expire();
         if (IsA(utility, CopyStmt)) take_moment_of_copy((CopyStmt *)utility);
-        if (!server_methods->run_copy(utility, text, completion))
+        if (!counted_copy_run(utility, text, completion))
             standard_ProcessUtility(planned, text, is_read_only, context, parameters, environment, receiver,
                                     completion);
         lock_broadcasts_end_batch();

@@ -10,10 +10,11 @@
 #include <dlfcn.h>
 
 #include "../base/imports.h"
-#include "../catalog/sequences.h"
+#include "../catalog/counted_sequences.h"
 #include "../large_objects/object_calls.h"
 #include "../large_objects/object_functions.h"
 #include "../large_objects/object_scans.h"
+#include "../servers/notifications.h"
 
 #include "catalog/pg_proc.h"
 #include "utils/builtins.h"
@@ -36,7 +37,7 @@ static Import imports[IMPORTS_MAX];
 static int import_count;
 static List *libraries;
 
-void library_imports_add(const char *name, pg_funcptr_t replacement) {
+static void add_import(const char *name, pg_funcptr_t replacement) {
     if (import_count == IMPORTS_MAX) elog(FATAL, "too many imports of libraries are replaced");
     imports[import_count++] = (Import){name, replacement};
 }
@@ -60,14 +61,16 @@ static void *open_library(const char *path, int flags) {
 
 void library_imports_init(void) {
     import_replace("dlopen", (pg_funcptr_t)open_library);
-    library_imports_add("nextval", (pg_funcptr_t)sequence_nextval_by_name);
-    library_imports_add("nextval_oid", (pg_funcptr_t)sequence_nextval);
-    library_imports_add("nextval_internal", (pg_funcptr_t)sequence_next);
-    library_imports_add("setval_oid", (pg_funcptr_t)sequence_setval);
-    library_imports_add("setval3_oid", (pg_funcptr_t)sequence_setval);
-    object_functions_list_imports(library_imports_add);
-    object_scans_list_imports(library_imports_add);
-    object_calls_list_imports(library_imports_add);
+    add_import("nextval", (pg_funcptr_t)sequence_nextval_by_name);
+    add_import("nextval_oid", (pg_funcptr_t)sequence_nextval);
+    add_import("nextval_internal", (pg_funcptr_t)sequence_next);
+    add_import("setval_oid", (pg_funcptr_t)sequence_setval);
+    add_import("setval3_oid", (pg_funcptr_t)sequence_setval);
+    add_import("Async_Notify", (pg_funcptr_t)notifications_add);
+    add_import("pg_notify", (pg_funcptr_t)notifications_pg_notify);
+    object_functions_list_imports(add_import);
+    object_scans_list_imports(add_import);
+    object_calls_list_imports(add_import);
 }
 
 static Library *load(const char *name, HeapTuple function) {

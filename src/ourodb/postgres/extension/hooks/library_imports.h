@@ -8,8 +8,5 @@
 #include "fmgr.h"
 
 void library_imports_init(void);
-/* At the server's start, names a further function of PostgreSQL that libraries are to find replaced. */
-void library_imports_add(const char *name, pg_funcptr_t replacement);
-
 /* Whether the library of a function in C, given its row of pg_proc, is a client of PostgreSQL, as that of dblink is. */
 bool library_uses_libpq(HeapTuple function);

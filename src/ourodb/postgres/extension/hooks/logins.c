@@ -9,9 +9,9 @@
 #include "logins.h"
 
 #include "../base/gateway.h"
+#include "../base/servers.h"
 #include "../catalog/settings_file.h"
 #include "../feed/walsender.h"
-#include "../transaction/server_methods.h"
 #include "listeners.h"
 
 #include "common/string.h"
@@ -138,7 +138,9 @@ static void drop_parameters_of_libpq(Port *port) {
 /* A deposed server gets no moment. So it admits no login by old rights, and libpq goes on to the next host. */
 static void admit_session(void) {
     if (am_walsender) walsender_take_over();
-    server_methods->admit_session();
+    /* PostgreSQL accepts connections before the gateway has opened this server (launcher.c). */
+    if (!servers_were_open_at(MyStartTimestamp))
+        ereport(FATAL, errcode(ERRCODE_CANNOT_CONNECT_NOW), errmsg("the database system is starting up"));
     moment_resolve(&(Moment){MOMENT_NEW});
 }
 

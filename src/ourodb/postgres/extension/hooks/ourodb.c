@@ -4,9 +4,6 @@
  * write through modify.c and entries.c, in the formats of rows.h and keys.c. transaction.c keeps the writes in buffer.c
  * until the commit, and gateway.h speaks to the node. This file starts the parts, and ends transactions.
  *
- * This file also chooses between one server and many: it installs the mode's tables of functions (server_methods.h),
- * and the hooks and workers that only many servers need.
- *
  * layers.txt has the order of the files, and internals.c what they use beyond PostgreSQL's public interfaces.
  */
 
@@ -28,11 +25,12 @@
 #include "../base/servers.h"
 #include "../base/workers.h"
 #include "../catalog/catalog.h"
+#include "../catalog/counted_sequences.h"
 #include "../catalog/databases.h"
 #include "../catalog/libraries.h"
 #include "../catalog/locales.h"
 #include "../catalog/rescue.h"
-#include "../catalog/sequences.h"
+#include "../catalog/settings_file.h"
 #include "../feed/capture.h"
 #include "../feed/outbox.h"
 #include "../feed/slot_functions.h"
@@ -50,6 +48,7 @@
 #include "../scan/cursor.h"
 #include "../scan/read_ahead.h"
 #include "../scan/vector_effort.h"
+#include "../servers/advisory_locks.h"
 #include "../servers/cancels.h"
 #include "../servers/counters_worker.h"
 #include "../servers/database_counters.h"
@@ -69,7 +68,6 @@
 #include "../transaction/cached_reads.h"
 #include "../transaction/catalog_version.h"
 #include "../transaction/commit_timestamps.h"
-#include "../transaction/commits.h"
 #include "../transaction/ctids.h"
 #include "../transaction/ddl_barrier.h"
 #include "../transaction/descriptors.h"
@@ -79,16 +77,14 @@
 #include "../transaction/lock_broadcasts.h"
 #include "../transaction/long_handles.h"
 #include "../transaction/long_reads.h"
+#include "../transaction/oids.h"
 #include "../transaction/replay_position.h"
 #include "../transaction/rewrites.h"
 #include "../transaction/row_counts.h"
-#include "../transaction/server_methods.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/stale_reads.h"
 #include "../transaction/transaction.h"
-#include "../transaction/xid_epochs.h"
 #include "../transaction/xid_functions.h"
-#include "../transaction/xids.h"
 #include "../transaction/xmins.h"
 #include "../write/adopted_indexes.h"
 #include "../write/foreign_keys.h"
@@ -102,8 +98,6 @@
 #include "extensions.h"
 #include "hot_standby.h"
 #include "library_imports.h"
-#include "many_servers.h"
-#include "one_server.h"
 #include "outside_calls.h"
 #include "parallel_workers.h"
 #include "refusals.h"
@@ -123,7 +117,7 @@ static void on_transaction(XactEvent event, void *argument) {
         ctids_close_file();
         long_values_before_commit();
         outbox_take_xid();
-        server_methods->stamp_rows();
+        xmins_before_commit();
         transaction_flush();
         catalog_publish();
         outbox_before_commit();
@@ -171,7 +165,7 @@ static void follow_other_servers(void) {
 
 static void store_large_objects(void) {
     catalog_objects_init();
-    migration_init();
+    migration_init(lock_hook_install);
     object_scans_init();
     object_changes_init();
     object_functions_init();
@@ -201,22 +195,19 @@ void _PG_init(void) {
     internals_check();
     /* A later hook runs first, and calls the earlier one. Those of extensions.c and utility.c must be the earliest. */
     servers_init();
-    if (all_serve) many_servers_init();
-    else one_server_init();
-    workers_reserve(all_serve ? LOCK_PROXIES_MAX : 0);
+    oids_init();
+    settings_file_init();
+    advisory_locks_init();
+    workers_reserve();
     process_ids_init();
-    if (all_serve) process_ids_translate();
     oldest_moments_init();
     gateway_init();
     cache_init();
     cached_reads_init();
     ddl_barrier_init();
     catalog_version_init();
-    if (all_serve) share_locks();
+    share_locks();
     flushes_init();
-    xid_epochs_init();
-    xids_init();
-    commits_init();
     rewrites_init();
     ctids_init(object_ctid_names_row);
     cursor_init();
@@ -248,13 +239,13 @@ void _PG_init(void) {
     extensions_init();
     libraries_check();
     locales_init();
-    sequences_init();
+    counted_sequences_init();
     library_imports_init();
     snapshots_init();
     utility_init();
     /* Its hooks call those of extensions.c. */
     claims_init();
-    if (all_serve) outside_calls_init();
+    outside_calls_init();
     foreign_keys_init();
     adopted_indexes_init();
     descriptors_init();
@@ -267,9 +258,9 @@ void _PG_init(void) {
     ages_init();
     commit_timestamps_init();
     ctid_ranges_init();
-    if (all_serve) share_transaction_ids();
+    share_transaction_ids();
     catalog_hooks_init();
-    if (all_serve) follow_other_servers();
+    follow_other_servers();
     /* Its wrappers of the heap run before those of row_marks.c. */
     store_large_objects();
     training_launcher_init();
@@ -278,7 +269,7 @@ void _PG_init(void) {
     stats_shares_init();
     database_counters_init();
     statement_counters_init();
-    if (all_serve) share_sessions();
+    share_sessions();
     if (is_standby && IsPostmasterEnvironment) hot_standby_init();
     if (gateway_is_configured()) activity_init();
 }

@@ -78,7 +78,7 @@ static Relation first_stored_table(const EState *state) {
     return NULL;
 }
 
-/* Among many servers, only the leader's scan of a sequence is redirected to the cluster's counter. */
+/* Only the leader's scan of a sequence is redirected to the cluster's counter. */
 static bool reads_sequence(const PlannedStmt *plan) {
     foreach_node(RangeTblEntry, entry, plan->rtable) {
         if (entry->rtekind == RTE_RELATION && entry->relkind == RELKIND_SEQUENCE) return true;
@@ -96,7 +96,7 @@ static bool may_launch_workers(QueryDesc *query) {
            !parallel_values_has_pointer(query->params);
 }
 
-/* Each process would close a proposed moment at another time, and a commit between these would tear the result. */
+/* Each process would close an open moment at another time, and a commit between these would tear the result. */
 static void publish(Leader *leader, QueryDesc *query) {
     Moment *moment = view_of(query->estate->es_snapshot).moment;
     moment_resolve(moment);

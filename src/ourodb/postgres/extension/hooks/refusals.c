@@ -5,7 +5,6 @@
 
 #include "../base/builtins.h"
 #include "../base/errors.h"
-#include "../base/release.h"
 #include "../catalog/libraries.h"
 
 #include "access/xact.h"
@@ -15,26 +14,11 @@
 
 #define COPIES_HINT "The cluster replicates all tables. For a copy elsewhere, use ouro backup or pg_dump."
 
-/* The extensions that a server of 0.3.0 can take over. */
-static const char *const FIRST_EXTENSIONS[] = {
-    "bloom",         "btree_gin", "btree_gist", "citext",    "cube",     "earthdistance",
-    "fuzzystrmatch", "hstore",    "intarray",   "isn",       "ltree",    "pg_stat_statements",
-    "pg_trgm",       "pgcrypto",  "plpgsql",    "tablefunc", "unaccent", "uuid-ossp",
-};
-
-static void check_extension(const char *name) {
-    for (size_t i = 0; i < lengthof(FIRST_EXTENSIONS); i++) {
-        if (strcmp(name, FIRST_EXTENSIONS[i]) == 0) return;
-    }
-    require_release_5(psprintf("the extension \"%s\"", name));
-    libraries_check_available(name);
-}
-
 void refusals_check_statement(Node *statement) {
     switch (nodeTag(statement)) {
     case T_CreateTableSpaceStmt: refuse("tablespaces", "Leave them out. Run pg_dump with --no-tablespaces.");
     case T_CreateSubscriptionStmt: refuse("subscriptions", "`ouro import` copies a database, and follows it.");
-    case T_CreateExtensionStmt: check_extension(((CreateExtensionStmt *)statement)->extname); return;
+    case T_CreateExtensionStmt: libraries_check_available(((CreateExtensionStmt *)statement)->extname); return;
     default: return;
     }
 }

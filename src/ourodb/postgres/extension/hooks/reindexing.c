@@ -13,7 +13,6 @@
 
 #include "../base/errors.h"
 #include "../base/relations.h"
-#include "../base/release.h"
 #include "../format/layouts.h"
 #include "../write/row_keys.h"
 #include "executor_hooks.h"
@@ -134,16 +133,6 @@ static bool is_skipped(Relation index, const ReindexStmt *statement) {
     return true;
 }
 
-/* A server of 0.5.0 could lose a recheck during the swap (rechecks.c). */
-static bool awaits_upgrade(Relation index, const ReindexStmt *statement) {
-    if (!is_deferrable(index) || cluster_can(CAN_SWAP_DEFERRABLE_INDEXES)) return false;
-    char *what = psprintf("REINDEX CONCURRENTLY of the deferrable index \"%s\"", RelationGetRelationName(index));
-    const char *hint = "Run it once the cluster's upgrade is finished, or run REINDEX INDEX without CONCURRENTLY.";
-    if (statement->kind == REINDEX_OBJECT_INDEX) refuse(what, hint);
-    ereport(WARNING, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("OuroDB skips %s", what), errhint("%s", hint));
-    return true;
-}
-
 static List *live_indexes_of(Oid oid) {
     Relation table = RelationIdGetRelation(oid);
     List *indexes = RelationGetIndexList(table);
@@ -184,8 +173,7 @@ static void reindex(Oid oid, PlannedStmt planned, const char *text) {
     Relation index = try_relation_open(oid, ShareUpdateExclusiveLock);
     if (!index) return;
     bool has_rows = holds_rows(index), must_stay_deferrable = is_deferrable(index);
-    bool has_work = has_rows ? row_keys_need_order_entries(index)
-                             : !is_skipped(index, &statement) && !awaits_upgrade(index, &statement);
+    bool has_work = has_rows ? row_keys_need_order_entries(index) : !is_skipped(index, &statement);
     relation_close(index, NoLock);
     if (!has_work) return;
     /* The statement spans transactions, and so must its memory. */

@@ -6,7 +6,6 @@
 #include "postgres.h"
 
 #include "../base/relations.h"
-#include "../base/release.h"
 #include "../format/keys.h"
 #include "../transaction/buffer.h"
 #include "../transaction/catalog_version.h"
@@ -86,7 +85,6 @@ static List *relations_in(FunctionCallInfo fcinfo) {
     if (!object_ownercheck(RelationRelationId, oid, GetUserId()))
         aclcheck_error(ACLCHECK_NOT_OWNER, OBJECT_TABLE, get_rel_name(oid));
     PreventCommandIfReadOnly("a change of shards");
-    require_release_5("a change of shards");
     LockRelationOid(oid, ShareUpdateExclusiveLock);
     if (!RELKIND_HAS_PARTITIONS(get_rel_relkind(oid))) return list_make1_oid(oid);
     List *leaves = NIL;
@@ -231,10 +229,6 @@ static bool needs_rewrite(Oid oid, bool is_spread) {
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                 errmsg("\"%s\" has borders at values of its key, which buckets would ignore", get_rel_name(oid)),
                 errhint("ourodb.place with only the relation removes them."));
-    if (!raise_to_format_3())
-        ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-                errmsg("ourodb.spread needs OuroDB 0.5.0 on all nodes, and that upgrade is not finished"),
-                errhint("`ouro upgrade` shows what it waits for."));
     return true;
 }
 
@@ -274,8 +268,7 @@ static void set_spread(FunctionCallInfo fcinfo, bool is_spread) {
     List *changing = NIL;
     foreach_oid(oid, relations_in(fcinfo)) {
         if (needs_rewrite(oid, is_spread)) changing = lappend_oid(changing, oid);
-        else if (!is_spread && get_rel_relkind(oid) == RELKIND_INDEX && release_allows(CAN_SPREAD_TABLES))
-            descriptor_wish_spread(oid, false);
+        else if (!is_spread && get_rel_relkind(oid) == RELKIND_INDEX) descriptor_wish_spread(oid, false);
     }
     if (changing) prepare_rewrites(PG_GETARG_OID(0), changing);
     foreach_oid(oid, changing) (get_rel_relkind(oid) == RELKIND_INDEX ? rewrite_index : rewrite_table)(oid, is_spread);

@@ -1,4 +1,4 @@
-/* VACUUM and ANALYZE with SKIP_LOCKED, while all nodes serve. */
+/* VACUUM and ANALYZE with SKIP_LOCKED. */
 
 #pragma once
 

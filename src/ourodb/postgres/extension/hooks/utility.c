@@ -5,17 +5,17 @@
 #include "../base/errors.h"
 #include "../catalog/adoption.h"
 #include "../catalog/collations.h"
+#include "../catalog/counted_sequences.h"
 #include "../catalog/databases.h"
 #include "../catalog/rescue.h"
-#include "../catalog/sequences.h"
 #include "../feed/slots.h"
 #include "../large_objects/object_rights.h"
+#include "../servers/notifications.h"
 #include "../servers/training_copies.h"
 #include "../transaction/as_of.h"
 #include "../transaction/catalog_version.h"
 #include "../transaction/descriptors.h"
 #include "../transaction/oids.h"
-#include "../transaction/server_methods.h"
 #include "../transaction/snapshots.h"
 #include "../write/unique_checks.h"
 #include "alter_system.h"
@@ -23,6 +23,7 @@
 #include "logins.h"
 #include "refusals.h"
 #include "reindexing.h"
+#include "skip_locked.h"
 
 #include "access/tableam.h"
 #include "access/xact.h"
@@ -122,9 +123,8 @@ static const char *snapshot_named_in(Node *statement) {
 }
 
 static void finish_statement(Node *statement) {
-    descriptors_after_statement(statement);
-    server_methods->end_utility(statement);
-    sequence_methods->after_statement(statement);
+    notifications_note_statement(statement);
+    sequences_after_statement(statement);
     if (snapshot_named_in(statement)) snapshot_import_moment(snapshot_named_in(statement));
 }
 
@@ -163,7 +163,7 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
         return;
     }
     VariableSetStmt *import = as_set(statement, "TRANSACTION SNAPSHOT");
-    if (import && server_methods->import_snapshot(&linitial_node(A_Const, import->args)->val.sval.sval)) return;
+    if (import && snapshot_import_foreign(&linitial_node(A_Const, import->args)->val.sval.sval)) return;
     if (PlannedStmtRequiresSnapshot(planned)) catalog_version_refresh();
     if (!IsA(statement, TransactionStmt)) claims_settle_put_off();
     Rescue rescue = {0};
@@ -175,11 +175,11 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
     refusals_check_statement(statement);
     choose_methods(statement);
     descriptors_before_statement(statement);
-    server_methods->prepare_utility(statement);
-    if (may_make_spaces(statement)) oid_methods->skip_taken(IsA(statement, CreatedbStmt) ? InvalidOid : MyDatabaseId);
+    if (GetCommandLogLevel(statement) == LOGSTMT_DDL) oids_prepare();
+    if (may_make_spaces(statement)) oids_skip_taken(IsA(statement, CreatedbStmt) ? InvalidOid : MyDatabaseId);
     if (IsA(statement, AlterTableStmt)) training_copies_before_alter((AlterTableStmt *)statement);
     if (IsA(statement, ReindexStmt) && reindex_one_by_one(planned, text, context)) return;
-    if (IsA(statement, VacuumStmt) && server_methods->run_vacuum(planned, text, context)) return;
+    if (IsA(statement, VacuumStmt) && skip_locked_run(planned, text, context)) return;
     if (IsA(statement, CreatedbStmt)) database_will_be_created((CreatedbStmt *)statement);
     /* PostgreSQL would warn that nobody can subscribe. If an error leaves this level, the local log only grows. */
     if (IsA(statement, CreatePublicationStmt)) wal_level = WAL_LEVEL_LOGICAL;

@@ -8,6 +8,7 @@
 
 #include "xmin_order.h"
 
+#include "../base/errors.h"
 #include "../base/servers.h"
 #include "../transaction/xmins.h"
 
@@ -216,7 +217,8 @@ static List *ordered_by(Node *node) {
 }
 
 static void check_node(Node *node, List *levels) {
-    if (stems_from_xmin((Node *)ordered_by(node), levels)) servers_require_one("ordering or judging rows by xmin");
+    if (stems_from_xmin((Node *)ordered_by(node), levels))
+        refuse("ordering or judging rows by xmin", "Add a column with DEFAULT pg_current_xact_id(), and use that.");
 }
 
 static bool refuse_order(Node *node, List *levels) {

@@ -1,4 +1,4 @@
-/* Refuses queries that order rows by xmin, while all nodes serve. */
+/* Refuses queries that order rows by xmin. */
 
 #pragma once
 

@@ -1,9 +1,10 @@
 /* Keeps the large objects in the catalog consistent with the rows that name them.
  *
  * PostgreSQL reads large objects by its own snapshot, which is older than the moment of the tables. A commit between
- * the two would show its rows without its objects. So the writers of objects commit in turn, and each signs one key.
+ * the two would show its rows without its objects. So the writers of 0.6.0 and earlier committed in turn, and each signed one key.
  * The versions of that key tell a reader which writers its moment sees, and the reader adds these to its snapshot.
- * For another server's writer it adds the transaction of the applier.
+ * Such a writer's commit reaches a running server only in a standby cluster, through the applier, whose transaction
+ * stands for it.
  */
 
 #include "in_catalog.h"
@@ -11,7 +12,6 @@
 #include "../base/shared_memory.h"
 #include "../format/catalog_keys.h"
 #include "../transaction/as_of.h"
-#include "../transaction/server_methods.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
 
@@ -26,9 +26,6 @@
 #include "utils/pgstat_internal.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
-
-/* The limit per database, since a new server copies all objects before any login. Each row counts as a full page. */
-enum { LARGE_OBJECTS_BYTES_MAX = 128 << 20 };
 
 /* This is a stored format, in the byte order of the machine. Only `row_count` means anything to another server. */
 typedef struct {
@@ -65,30 +62,6 @@ static Signature signature_at(Moment *moment) {
 
 bool catalog_objects_are_among(List *tables) {
     return list_member_oid(tables, LargeObjectRelationId) || list_member_oid(tables, LargeObjectMetadataRelationId);
-}
-
-/* The transaction's inserts less its deletions. */
-static int64 gained_rows(Oid catalog) {
-    for (PgStat_TableXactStatus *counts = pgstat_get_xact_stack_level(1)->first; counts; counts = counts->next) {
-        if (counts->parent->id == catalog) return counts->tuples_inserted - counts->tuples_deleted;
-    }
-    return 0;
-}
-
-void catalog_objects_prepare_commit(void) {
-    LockDatabaseObject(LargeObjectRelationId, InvalidOid, 0, ExclusiveLock);
-    server_methods->lock_key(catalog_objects_signature_key());
-    Moment before = MOMENT_NEW;
-    int64 row_count = signature_at(&before).row_count;
-    row_count += gained_rows(LargeObjectRelationId) + gained_rows(LargeObjectMetadataRelationId);
-    if (row_count > LARGE_OBJECTS_BYTES_MAX / LOBLKSIZE) {
-        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-                errmsg("the database's large objects are over OuroDB's limit of %d MiB", LARGE_OBJECTS_BYTES_MAX >> 20),
-                errhint("The limit ends with the upgrade from OuroDB 0.5.0. `ouro upgrade` shows what it waits for."));
-    }
-    FullTransactionId writer = GetTopFullTransactionId();
-    Signature own = {row_count, PgStartTime, writer, ReadNextFullTransactionId(), before};
-    transaction_put(catalog_objects_signature_key(), (Bytes){(char *)&own, sizeof own});
 }
 
 void catalog_objects_adopt(const Pair *pair) {
@@ -130,9 +103,6 @@ void catalog_objects_catch_up(Snapshot snapshot) {
     Moment imported = snapshot_foreign_import_time();
     if (imported != MOMENT_NEW && signature.before != signature_at(&imported).before)
         snapshot_report_change("pg_largeobject");
-    /* A writer keeps its lock until PostgreSQL has committed too. */
-    LockDatabaseObject(LargeObjectRelationId, InvalidOid, 0, ShareLock);
-    UnlockDatabaseObject(LargeObjectRelationId, InvalidOid, 0, ShareLock);
     List *unseen = NIL;
     for (; !sees_writer(snapshot, signature = in_local_terms(signature, snapshot));
          signature = signature_at(&signature.before))

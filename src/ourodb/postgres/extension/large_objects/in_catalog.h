@@ -9,7 +9,7 @@
 
 void catalog_objects_init(void);
 
-/* The key that each writer of objects signs. */
+/* The key that the writers of objects have signed. */
 Bytes catalog_objects_signature_key(void);
 
 /* Whether a list of OIDs has one of the two catalogs of large objects. */
@@ -17,9 +17,6 @@ bool catalog_objects_are_among(List *tables);
 
 /* Makes a snapshot see the objects of all commits that its moment has. */
 void catalog_objects_catch_up(Snapshot snapshot);
-
-/* Called before a commit that changes objects. */
-void catalog_objects_prepare_commit(void);
 
 /* Called for each pair of the current database in an entry that the applier adopts. */
 void catalog_objects_adopt(const Pair *pair);

@@ -1,13 +1,11 @@
 /* Moves a database's large objects from its catalog, where 0.5.0 keeps them, into the store.
  *
- * The objects of a database are in the store once it has the *marker*, a key that needs format 4. One commit writes the
+ * The objects of a database are in the store once it has the *marker*, a key of its catalog. One commit writes the
  * objects and the marker, and deletes the signature of in_catalog.c. So a snapshot finds all objects in one place or all
  * in the other, and readers wait for nothing. A database without a signature has no objects, and its first writer only
  * sets the marker. Otherwise a background worker does the work, which a login or a writer starts.
  *
- * An object that a transaction added to the catalog meanwhile would be lost. So until there is a marker, writers share
- * one of PostgreSQL's locks, and the migration takes that lock exclusively, on all servers. A row lock wouldn't do: it
- * ends before the local catalog has the commit, and later writers would keep passing the migration.
+ * Nothing writes objects to the catalog, so a writer waits for the marker.
  *
  * The old rows may be more than one commit takes. Later commits delete them, and any server's worker can go on with that.
  */
@@ -15,14 +13,12 @@
 #include "migration.h"
 
 #include "../base/errors.h"
-#include "../base/release.h"
 #include "../base/servers.h"
 #include "../base/shared_memory.h"
 #include "../base/workers.h"
 #include "../format/catalog_keys.h"
 #include "../format/rows.h"
 #include "../transaction/lock_broadcasts.h"
-#include "../transaction/server_methods.h"
 #include "../transaction/transaction.h"
 #include "in_catalog.h"
 #include "object_rows.h"
@@ -37,6 +33,7 @@
 #include "storage/latch.h"
 #include "storage/lmgr.h"
 #include "tcop/tcopprot.h"
+#include "tcop/utility.h"
 #include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/snapmgr.h"
@@ -45,19 +42,17 @@
 
 enum { MARKER_NUMBER = 1 };
 
-/* The parts of the migration's lock. The writers of the catalog's objects share the first, and workers take the second. */
-enum { PART_WRITERS, PART_WORKERS };
-
-/* While a worker waits for a long transaction, all other writers wait behind it. So it gives up soon, and a server starts
- * the database's next worker only after a pause.
+/* A worker may wait for a lock of the very writer that waits for the worker. So it gives up soon, and a server starts the
+ * database's next worker only after a pause.
  */
 #define WORKER_LOCK_TIMEOUT "2s"
-enum { WORKER_PAUSE_MS = 10 * 1000, START_TIMES = 251, CLEANUP_POLL_MS = 50 };
+enum { WORKER_PAUSE_MS = 10 * 1000, START_TIMES = 251, WORKER_POLL_MS = 50 };
 
 /* When this server has last started a worker. Several databases may share an element. */
 static TimestampTz *start_times;
 
 static bool is_worker;
+static void (*share_locks)(void);
 
 /* A marker never goes away. So a backend remembers that there is one, and the earliest moment at which it has seen it. */
 static bool has_marker;
@@ -70,7 +65,7 @@ bool migration_is_marker(Bytes key) { return catalog_number_of_key(key, KEY_LARG
 /* Reads the marker as of a moment, and returns whether the catalog has had any objects by then. */
 static bool has_signature_at(Moment *moment) {
     Pair pairs[] = {{.key = catalog_objects_signature_key()}, {.key = marker_key()}};
-    moment_methods->before_read(moment);
+    moment_resolve(moment);
     gateway_get(CONNECTION_MAIN, moment, pairs, lengthof(pairs));
     has_marker |= pairs[1].value.data != NULL;
     if (pairs[1].value.data) marked_moment = Min(marked_moment, *moment);
@@ -83,22 +78,6 @@ static bool has_signature_now(void) {
     return has_signature_at(&(Moment){MOMENT_NEW});
 }
 
-static LOCKTAG tag_of(int part) {
-    LOCKTAG tag;
-    SET_LOCKTAG_OBJECT(tag, MyDatabaseId, LargeObjectMetadataRelationId, LargeObjectMetadataRelationId, part);
-    return tag;
-}
-
-static void lock(int part, LOCKMODE mode) {
-    LOCKTAG tag = tag_of(part);
-    LockAcquire(&tag, mode, false, false);
-}
-
-static bool writes_catalog(void) {
-    LOCKTAG tag = tag_of(PART_WRITERS);
-    return !has_marker && LockHeldByMe(&tag, RowExclusiveLock, false);
-}
-
 /* A moment with neither key has no objects. The store shows that as well as the catalog, and has the own writes. */
 bool objects_are_stored_for(Snapshot snapshot) {
     /* PostgreSQL reads by its snapshot before any plan has begun, if the client has made a fast-path call. */
@@ -106,7 +85,7 @@ bool objects_are_stored_for(Snapshot snapshot) {
     ReadView view = view_of(snapshot);
     view_begin(view);
     if (marked_moment != MOMENT_NEWEST && moment_time(*view.moment) >= marked_moment) return true;
-    return !writes_catalog() && !has_signature_at(view.moment) && has_marker;
+    return !has_signature_at(view.moment) && has_marker;
 }
 
 static void start_worker(void) {
@@ -118,27 +97,20 @@ static void start_worker(void) {
     if (RegisterDynamicBackgroundWorker(&worker, NULL)) *last = now;
 }
 
-/* The marker commits at once, so that other writers needn't wait for the end of this one's transaction. */
-static void mark_if_empty(void) {
-    lock(PART_WRITERS, ExclusiveLock);
-    if (!has_signature_now() && !has_marker) {
-        gateway_commit(CONNECTION_SIDE, NULL, 0, &(Pair){marker_key(), {"\x01", 1}}, 1);
-        has_marker = true;
-    }
-    LOCKTAG tag = tag_of(PART_WRITERS);
-    LockRelease(&tag, ExclusiveLock, false);
-    lock_broadcasts_release();
+static void await_worker(void) {
+    start_worker();
+    WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, WORKER_POLL_MS, PG_WAIT_EXTENSION);
+    ResetLatch(MyLatch);
+    CHECK_FOR_INTERRUPTS();
 }
 
-static void choose_place_of_write(void) {
-    bool has_objects = has_signature_now();
-    if (!has_marker && raise_to_format_4()) {
-        if (has_objects) start_worker();
-        else mark_if_empty();
-    }
-    if (has_marker) return;
-    lock(PART_WRITERS, RowExclusiveLock);
-    has_signature_now();
+/* The marker commits at once, so that other writers needn't wait for the end of this one's transaction. */
+static void mark_empty(void) {
+    Pair marker = {.key = marker_key()};
+    gateway_lock(CONNECTION_SIDE, &marker, 1, LockTupleExclusive, 0);
+    if (marker.value.data) gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
+    else gateway_commit(CONNECTION_SIDE, NULL, 0, &(Pair){marker.key, {"\x01", 1}}, 1);
+    has_marker = true;
 }
 
 bool objects_may_exist(void) {
@@ -146,30 +118,25 @@ bool objects_may_exist(void) {
     return has_signature || has_marker;
 }
 
-bool objects_begin_write(void) {
-    /* An extension's worker has had no login, and would take the migration's lock and those of roles on one server. */
-    if (AmBackgroundWorkerProcess() && !IsParallelWorker()) server_methods->prepare_worker();
+void objects_begin_write(void) {
+    /* An extension's worker has had no login, and would take the locks of roles on one server. */
+    if (AmBackgroundWorkerProcess() && !IsParallelWorker()) share_locks();
     transaction_begin_moment();
-    if (!has_marker && !writes_catalog()) choose_place_of_write();
-    if (!has_marker) return false;
+    /* The worker can't run in a standby cluster, where C code may still try to write. */
+    if (is_standby) PreventCommandIfReadOnly("a change of a large object");
+    while (!has_marker && has_signature_now()) await_worker();
+    if (!has_marker) mark_empty();
     /* Such a transaction would go on reading the catalog, and miss its own writes. */
     if (IsolationUsesXactSnapshot() && !objects_are_stored_for(GetTransactionSnapshot()))
         ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
                 errmsg("could not serialize access, because the database's large objects have just been migrated"),
                 errhint("Run the transaction again. This happens only once after the upgrade from OuroDB 0.5.0."));
-    return true;
 }
 
-void migration_prepare_commit(List *catalogs) {
-    if (is_worker || !catalog_objects_are_among(catalogs)) return;
-    if (!has_marker && !writes_catalog()) {
-        lock(PART_WRITERS, RowExclusiveLock);
-        has_signature_now();
-    }
-    if (has_marker)
+void migration_check_commit(List *catalogs) {
+    if (!is_worker && catalog_objects_are_among(catalogs))
         refuse("C code that writes the heap of pg_largeobject or pg_largeobject_metadata directly",
                "Use the SQL functions, such as lo_put(), or inv_write() or CatalogTupleInsert().");
-    catalog_objects_prepare_commit();
 }
 
 typedef struct {
@@ -203,12 +170,7 @@ static bool has_old_rows(Oid catalog) {
 }
 
 void migration_await_cleanup(void) {
-    while (has_old_rows(SharedDependRelationId)) {
-        start_worker();
-        WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, CLEANUP_POLL_MS, PG_WAIT_EXTENSION);
-        ResetLatch(MyLatch);
-        CHECK_FOR_INTERRUPTS();
-    }
+    while (has_old_rows(SharedDependRelationId)) await_worker();
 }
 
 static void copy_row(Relation catalog, HeapTuple row) {
@@ -234,9 +196,6 @@ static void copy_rows(Oid catalog) {
 }
 
 static void migrate(void) {
-    lock(PART_WRITERS, ExclusiveLock);
-    has_signature_now();
-    if (has_marker) return;
     copy_rows(LargeObjectMetadataRelationId);
     copy_rows(LargeObjectRelationId);
     transaction_put(catalog_objects_signature_key(), NO_BYTES);
@@ -260,10 +219,11 @@ static int delete_old_rows(void) {
 /* Does the next step in a transaction of its own. False: nothing was left to do. */
 static bool take_step(void) {
     StartTransactionCommand();
-    lock(PART_WORKERS, ExclusiveLock);
+    /* The workers of all servers take turns. */
+    LockDatabaseObject(LargeObjectMetadataRelationId, LargeObjectMetadataRelationId, 0, ExclusiveLock);
     has_signature_now();
-    bool has_worked = has_marker ? delete_old_rows() > 0 : raise_to_format_4();
-    if (has_worked && !has_marker) migrate();
+    bool has_worked = !has_marker || delete_old_rows() > 0;
+    if (!has_marker) migrate();
     CommitTransactionCommand();
     return has_worked;
 }
@@ -274,7 +234,7 @@ void ourodb_migrate_objects(Datum argument) {
     BackgroundWorkerUnblockSignals();
     worker_connect(DatumGetObjectId(argument));
     SetConfigOption("lock_timeout", WORKER_LOCK_TIMEOUT, PGC_SUSET, PGC_S_OVERRIDE);
-    server_methods->prepare_worker();
+    share_locks();
     while (take_step()) continue;
     ereport(LOG, errmsg("the large objects of the database %u are migrated", MyDatabaseId));
 }
@@ -287,10 +247,11 @@ static void on_transaction(XactEvent event, void *argument) {
     if (has_looked || event != XACT_EVENT_PRE_COMMIT || !AmRegularBackendProcess() || !OidIsValid(MyDatabaseId)) return;
     has_looked = true;
     if (!ConditionalLockRelationOid(LargeObjectMetadataRelationId, RowExclusiveLock)) return;
-    if (has_old_rows(LargeObjectMetadataRelationId) && cluster_can(CAN_STORE_LARGE_OBJECTS)) start_worker();
+    if (has_old_rows(LargeObjectMetadataRelationId)) start_worker();
 }
 
-void migration_init(void) {
+void migration_init(void (*install_lock_hook)(void)) {
+    share_locks = install_lock_hook;
     start_times = shared_memory(START_TIMES * sizeof *start_times);
     RegisterXactCallback(on_transaction, NULL);
 }

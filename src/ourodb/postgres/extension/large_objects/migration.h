@@ -7,7 +7,8 @@
 #include "nodes/pg_list.h"
 #include "utils/snapshot.h"
 
-void migration_init(void);
+/* `install_lock_hook` has a background worker take its strong locks on all servers. */
+void migration_init(void (*install_lock_hook)(void));
 
 /* Whether a snapshot finds the objects in the store. */
 bool objects_are_stored_for(Snapshot snapshot);
@@ -15,16 +16,14 @@ bool objects_are_stored_for(Snapshot snapshot);
 /* Whether the database has ever had a large object. */
 bool objects_may_exist(void);
 
-/* Call this before any change of an object. True: the change goes to the store. False: it goes to the catalog, and no
- * migration begins until the transaction has ended.
- */
-bool objects_begin_write(void);
+/* Call this before any change of an object. It waits until the database's objects are in the store. */
+void objects_begin_write(void);
 
 /* Waits until the migration has deleted its objects' rows in pg_shdepend, on which PostgreSQL would act. */
 void migration_await_cleanup(void);
 
-/* Called before a commit that changes these catalogs. */
-void migration_prepare_commit(List *catalogs);
+/* Refuses a commit that has changed the catalogs of large objects, if these are among the changed ones. */
+void migration_check_commit(List *catalogs);
 
 /* Whether a key of a database's catalog says that the database has the spaces of object_keys.h. */
 bool migration_is_marker(Bytes key);

@@ -135,7 +135,9 @@ static void add(Relation catalog, Pair new, CommandId command) {
 }
 
 static bool inserts_into_store(Relation table) {
-    return is_large_object_catalog(RelationGetRelid(table)) && IsUnderPostmaster && objects_begin_write();
+    if (!is_large_object_catalog(RelationGetRelid(table)) || !IsUnderPostmaster) return false;
+    objects_begin_write();
+    return true;
 }
 
 static void insert_row(Relation table, TupleTableSlot *slot, CommandId command, int options,

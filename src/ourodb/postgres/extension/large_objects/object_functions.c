@@ -58,11 +58,13 @@ void object_functions_prepare_query(QueryDesc *query) {
         catalog_objects_catch_up(query->snapshot);
 }
 
-/* False: PostgreSQL's own function does the work, or refuses it in a read-only transaction. */
+/* False in a read-only transaction, where PostgreSQL's own function raises the error. */
 static bool writes_store(void) {
     /* A fast-path call passes no hook that would make a transaction under ourodb.as_of read-only. */
     as_of_begin_statement();
-    return !XactReadOnly && objects_begin_write();
+    if (XactReadOnly) return false;
+    objects_begin_write();
+    return true;
 }
 
 /* Each write ends as PostgreSQL's does, so that the next function of the statement sees it. */
@@ -260,7 +262,9 @@ static Datum unlink_object(PG_FUNCTION_ARGS) {
 /* PostgreSQL lets C code write even in a read-only transaction. */
 bool objects_begin_library_write(void) {
     as_of_begin_statement();
-    return !(is_as_of && XactReadOnly) && objects_begin_write();
+    if (is_as_of && XactReadOnly) return false;
+    objects_begin_write();
+    return true;
 }
 
 static Oid create_for_library(Oid oid) { return objects_begin_library_write() ? create_object(oid) : inv_create(oid); }

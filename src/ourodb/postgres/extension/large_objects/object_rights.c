@@ -266,8 +266,8 @@ static void lock_to_describe(Node *object) { object_lock(oidparse(object), LockT
 RightsWork object_rights_begin(Node **statement) {
     Node *given = *statement;
     if (IsA(given, DropRoleStmt)) return begin_drop_role((DropRoleStmt *)given);
-    if (!may_write_objects(given) || is_as_of || XactReadOnly || IsInParallelMode() || !objects_begin_write())
-        return (RightsWork){0};
+    if (!may_write_objects(given) || is_as_of || XactReadOnly || IsInParallelMode()) return (RightsWork){0};
+    objects_begin_write();
     switch (nodeTag(given)) {
     case T_GrantStmt: return begin_grant(statement);
     case T_AlterOwnerStmt:

@@ -77,7 +77,6 @@ static void draw_batch(void) {
     /* The counter may have wrapped around. */
     qsort(drawn.oids, count, sizeof(Oid), oid_cmp);
     for (int i = 0; i < count; i++) keys[i].key = object_key(drawn.oids[i]);
-    oid_methods->reserve();
     if (transaction_lock_stored(keys, count, LockTupleExclusive, FLAG_IF_ABSENT | FLAG_NO_WAIT)) drawn.count = count;
 }
 

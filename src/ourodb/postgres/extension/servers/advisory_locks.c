@@ -5,7 +5,6 @@
 #include "../base/builtins.h"
 #include "../base/errors.h"
 #include "../transaction/global_locks.h"
-#include "../transaction/lock_broadcasts.h"
 
 #include "access/parallel.h"
 #include "miscadmin.h"
@@ -19,18 +18,9 @@ static LOCALLOCKTAG lock_of(FunctionCallInfo fcinfo, LOCKMODE mode) {
     return (LOCALLOCKTAG){tag, mode};
 }
 
-/* Gives up an advisory lock in the cluster (for NULL, all), unless the backend still holds PostgreSQL's own. That would
- * otherwise happen only when the statement or transaction ends, which may be much later.
- */
-static void release_now(const LOCALLOCKTAG *lock) {
-    lock_broadcasts_release();
-    global_locks_release(lock);
-}
-
 /* The cluster's lock manager would take a parallel worker for another session, which could wait for its own leader. */
 static bool take_in_cluster(LOCALLOCKTAG lock, bool may_wait) {
-    if (IsParallelWorker())
-        refuse("advisory locks in parallel workers while all nodes serve", "Mark the function PARALLEL RESTRICTED.");
+    if (IsParallelWorker()) refuse("advisory locks in parallel workers", "Mark the function PARALLEL RESTRICTED.");
     return global_locks_take(lock, may_wait);
 }
 
@@ -39,24 +29,20 @@ static Datum take(FunctionCallInfo call, PGFunction original, LOCALLOCKTAG lock)
     return original(call);
 }
 
-/* Tries a lock at the cluster's lock manager, and then in PostgreSQL. The second try can still fail, since sessions on
- * servers of 0.4.0 take advisory locks without telling the manager. The manager's lock is then given back.
- */
 static Datum try_to_take(FunctionCallInfo call, PGFunction original, LOCALLOCKTAG lock) {
-    bool is_taken = take_in_cluster(lock, false) && DatumGetBool(original(call));
-    if (!is_taken) release_now(&lock);
-    return BoolGetDatum(is_taken);
+    return take_in_cluster(lock, false) ? original(call) : BoolGetDatum(false);
 }
 
+/* The global lock would otherwise end only with the statement or transaction, which may be much later. */
 static Datum release(FunctionCallInfo call, PGFunction original, LOCALLOCKTAG lock) {
     Datum result = original(call);
-    release_now(&lock);
+    global_locks_release(&lock);
     return result;
 }
 
 static Datum release_all(PG_FUNCTION_ARGS) {
     Datum result = pg_advisory_unlock_all(fcinfo);
-    release_now(NULL);
+    global_locks_release(NULL);
     return result;
 }
 

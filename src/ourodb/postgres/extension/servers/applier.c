@@ -11,7 +11,7 @@
 
 #include <unistd.h>
 
-#include "../base/oracle_moments.h"
+#include "../base/moments.h"
 #include "../base/servers.h"
 #include "../base/workers.h"
 #include "../catalog/adoption.h"

@@ -7,7 +7,6 @@
 #include "counters_worker.h"
 
 #include "../base/gateway.h"
-#include "../base/release.h"
 #include "../base/servers.h"
 #include "../base/shared_memory.h"
 #include "../base/status.h"
@@ -58,7 +57,6 @@ static void note_stored(SharedCounts *counts, RowCounts stored) {
 }
 
 static void read_row_counts(void) {
-    if (known_version >= 0 && !all_serve) return;
     int64 version = stored_counters_version(&(Moment){MOMENT_NEWEST});
     if (version == known_version) return;
     foreach_ptr(Counted, stored, stored_counters_read((Scope){0}, MOMENT_NEWEST)) {
@@ -198,13 +196,11 @@ static void steer_autovacuum(Scope one, const ClusterState *cluster) {
     if (!counts.analyzer) return;
     bool is_own = (uint64)counts.analyzer == gateway_seat();
     /* `analyzer` is the seat (registration number) of the responsible server. After a restore it may be above this
-     * cluster's latest seat, and then counts as ended too. The lowest seat inherits the duty. During an upgrade that
-     * may run an old release which ignores these counts, so then every server inherits it.
+     * cluster's latest seat, and then counts as ended too. The lowest seat inherits the duty.
      */
     bool has_ended =
         !cluster_has_seat(cluster, counts.analyzer) || (uint64)counts.analyzer > word_in(cluster->seats, 0);
-    bool is_successor = cluster_seat_is_lowest(cluster, gateway_seat()) || cluster->level < CAN_SHARE_ROW_COUNTS;
-    bool inherits = !is_own && (!all_serve || (has_ended && is_successor));
+    bool inherits = !is_own && has_ended && cluster_seat_is_lowest(cluster, gateway_seat());
     if (inherits) pgstat_get_entry_ref(PGSTAT_KIND_DATABASE, one.database, InvalidOid, true, NULL);
     PgStat_EntryRef *entry = pgstat_get_entry_ref(PGSTAT_KIND_RELATION, one.database, one.relation, inherits, NULL);
     if (!entry) return;
@@ -277,7 +273,7 @@ static void save_before_stop(void) {
         pg_usleep(COUNTERS_POLL_MS * 1000);
     if (!try_turn(SAVE_ALL)) try_turn(SAVE_ALL);
     pg_atomic_write_u32(&shared->served, PG_UINT32_MAX);
-    for (bool is_first = true; all_serve; is_first = false) {
+    for (bool is_first = true;; is_first = false) {
         if (status_ask(ALL_SERVERS, STATUS_SAVE_COUNTERS, &is_first, sizeof is_first).replies.len == 0) break;
         pg_usleep(COUNTERS_POLL_MS * 1000);
     }

@@ -265,7 +265,10 @@ static void on_object_access(ObjectAccessType access, Oid catalog, Oid oid, int 
     if (catalog == RelationRelationId && changes_class_row(access, column)) lock_changed_row(oid);
     if (access != OAT_POST_CREATE || column != 0) return;
     /* A transaction may store millions of large objects, and PostgreSQL locks none of these. */
-    if (catalog == LargeObjectRelationId && objects_begin_write()) return;
+    if (catalog == LargeObjectRelationId) {
+        objects_begin_write();
+        return;
+    }
     HASHCTL layout = {.keysize = sizeof(Object), .entrysize = sizeof(Object), .hcxt = TopTransactionContext};
     if (!new_objects) new_objects = hash_create("new objects", 16, &layout, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
     hash_search(new_objects, &(Object){catalog, oid}, HASH_ENTER, NULL);

@@ -8,7 +8,7 @@
 #include "lock_proxy.h"
 
 #include "../base/gateway.h"
-#include "../base/oracle_moments.h"
+#include "../base/moments.h"
 #include "../base/servers.h"
 #include "../base/workers.h"
 #include "../feed/slots.h"

@@ -12,7 +12,7 @@
 
 #include "../base/builtins.h"
 #include "../base/gateway.h"
-#include "../base/oracle_moments.h"
+#include "../base/moments.h"
 #include "../base/process_ids.h"
 #include "../base/servers.h"
 #include "../base/shared_memory.h"

@@ -5,7 +5,7 @@
 #include <math.h>
 
 #include "../base/servers.h"
-#include "../transaction/server_methods.h"
+#include "../base/status.h"
 #include "funcapi.h"
 #include "local_statements.h"
 #include "stats_shares.h"
@@ -114,7 +114,7 @@ static List *most_called(List *rows, int count) {
 static List *collect(bool has_texts, bool is_for_store) {
     List *rows = NIL;
     if (has_rows(is_for_store)) local_statements_read(has_texts, add_row, &rows);
-    return most_called(rows, is_for_store ? STORED_STATEMENTS_MAX : all_serve ? SENT_STATEMENTS_MAX : PG_INT32_MAX);
+    return most_called(rows, is_for_store ? STORED_STATEMENTS_MAX : SENT_STATEMENTS_MAX);
 }
 
 static Combination combination(int position) {
@@ -248,7 +248,7 @@ static Datum reset_everywhere(PG_FUNCTION_ARGS) {
         reset.of.query = PG_GETARG_INT64(2);
     }
     uint64 version = stored_counters_lock();
-    StringInfoData times = server_methods->ask_servers(STATUS_RESET_STATEMENTS, &reset.of, sizeof reset.of);
+    StringInfoData times = status_ask(ALL_SERVERS, STATUS_RESET_STATEMENTS, &reset.of, sizeof reset.of).replies;
     for (reset.time = GetCurrentTimestamp(); times.cursor < times.len;) {
         TimestampTz time = pq_getmsgint64(&times);
         reset.time = Min(reset.time, time);

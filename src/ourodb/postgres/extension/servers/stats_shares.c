@@ -13,9 +13,8 @@
 
 #include "../base/gateway.h"
 #include "../base/process_ids.h"
-#include "../base/release.h"
 #include "../base/servers.h"
-#include "../transaction/server_methods.h"
+#include "../base/status.h"
 #include "stored_counters.h"
 
 #include "libpq/pqformat.h"
@@ -33,14 +32,7 @@ typedef struct {
 
 ShareMethods share_methods[SHARE_KINDS];
 
-/* The status worker of an older release would fail at our requests. A level never falls. */
-static bool cluster_has_shares(void) {
-    static bool has_them;
-    if (!has_them) has_them = gateway_is_configured() && cluster_can(CAN_SUM_STATISTICS);
-    return has_them;
-}
-
-bool stats_shares_are_summed(void) { return !local_views && cluster_has_shares(); }
+bool stats_shares_are_summed(void) { return !local_views && gateway_is_configured(); }
 
 static Bytes prefix_of(ShareKind kind) { return bytes_join(SHARES_KEY, (Bytes){&(char){kind}, 1}); }
 
@@ -112,7 +104,7 @@ static void report_share(StringInfo request, StringInfo reply) {
     ShareKind kind = pq_getmsgbyte(request);
     if (kind >= SHARE_KINDS) elog(ERROR, "no share has the kind %d", kind);
     List *rows = share_methods[kind].collect(pq_getmsgbyte(request), false);
-    Bytes encoded = stats_rows_encode(rows, all_serve ? SENT_TEXTS_BYTES_MAX : PG_INT64_MAX);
+    Bytes encoded = stats_rows_encode(rows, SENT_TEXTS_BYTES_MAX);
     pq_sendint64(reply, gateway_seat());
     pq_sendint32(reply, encoded.length);
     pq_sendbytes(reply, encoded.data, encoded.length);
@@ -142,7 +134,7 @@ List *stats_shares_sum(ShareKind kind, bool has_texts) {
         CHECK_FOR_INTERRUPTS();
         uint64 folds = fold_count(&(Moment){MOMENT_NEWEST});
         char request[] = {kind, has_texts};
-        StringInfoData replies = server_methods->ask_servers(STATUS_SHARE, request, sizeof request);
+        StringInfoData replies = status_ask(ALL_SERVERS, STATUS_SHARE, request, sizeof request).replies;
         gateway_expire_timestamp();
         Moment moment = MOMENT_NEW;
         if (fold_count(&moment) != folds) continue;
@@ -215,7 +207,7 @@ void stats_shares_save(bool is_for_stop) {
     static TimestampTz saved_at;
     TimestampTz now = GetCurrentTimestamp();
     bool is_due = now < saved_at || TimestampDifferenceExceeds(saved_at, now, SHARES_SAVE_MS);
-    if (!(is_due || is_for_stop) || !cluster_has_shares()) return;
+    if (!is_due && !is_for_stop) return;
     bool saves_own = saved_at != 0 || is_for_stop;
     /* A save that fails waits for the next period too, since it holds the lock of all counters. */
     if (!is_for_stop) saved_at = now;

@@ -11,7 +11,6 @@
 #include "../base/process_ids.h"
 #include "../base/status.h"
 #include "../format/rows.h"
-#include "../transaction/server_methods.h"
 #include "counters_worker.h"
 #include "database_counters.h"
 #include "stored_counters.h"
@@ -84,7 +83,7 @@ static StringInfoData fetch_unsaved(Scope scope, Moment *moment) {
         CHECK_FOR_INTERRUPTS();
         scratch_begin();
         uint64 version = stored_counters_version(&(Moment){MOMENT_NEWEST});
-        StringInfoData replies = server_methods->ask_servers(STATUS_COUNTERS, &scope, sizeof scope);
+        StringInfoData replies = status_ask(ALL_SERVERS, STATUS_COUNTERS, &scope, sizeof scope).replies;
         gateway_expire_timestamp();
         *moment = MOMENT_NEW;
         bool is_exact = version == stored_counters_version(moment) && !has_saving_server(replies);
@@ -178,7 +177,7 @@ static void reset_everywhere(Oid relation) {
         pairs[foreach_current_index(one)] = (Pair){stored_counters_key((Scope){one->database, one->relation}), empty};
     }
     foreach_ptr(Pair, write, of_shares) pairs[list_length(stored) + foreach_current_index(write)] = *write;
-    server_methods->ask_servers(STATUS_RESET_COUNTERS, &reset, sizeof reset);
+    status_ask(ALL_SERVERS, STATUS_RESET_COUNTERS, &reset, sizeof reset);
     stored_counters_commit(version, pairs, count);
 }
 
@@ -199,14 +198,7 @@ void table_counters_clear_snapshot(void) {
     database_counters_clear_snapshot();
 }
 
-static Datum clear_snapshot(PG_FUNCTION_ARGS) {
-    table_counters_clear_snapshot();
-    return pg_stat_clear_snapshot(fcinfo);
-}
-
 static void on_transaction(XactEvent event, void *argument) { table_counters_clear_snapshot(); }
-
-void table_counters_replace_clearing(void) { builtin_replace(F_PG_STAT_CLEAR_SNAPSHOT, clear_snapshot); }
 
 void table_counters_init(void) {
     status_handlers[STATUS_COUNTERS] = report_unsaved;

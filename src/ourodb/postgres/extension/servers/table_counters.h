@@ -8,8 +8,6 @@
 void table_counters_clear_snapshot(void);
 
 void table_counters_init(void);
-/* Replaces pg_stat_clear_snapshot(). Among many servers, session_views.c does that instead. */
-void table_counters_replace_clearing(void);
 
 /* Returns a table's row counts, with the latest commits of all servers. */
 RowCounts table_counters_rows(Oid table);

@@ -9,10 +9,12 @@
 
 #include "../base/gateway.h"
 #include "../base/relations.h"
+#include "../base/status.h"
 #include "../base/training_queue.h"
 #include "../base/workers.h"
 #include "../transaction/descriptors.h"
-#include "../transaction/server_methods.h"
+#include "../transaction/lock_broadcasts.h"
+#include "lock_hook.h"
 #include "training_checks.h"
 #include "training_copies.h"
 
@@ -97,7 +99,7 @@ static Task task_for(Oid oid, Task kind) {
 static bool try_lock(Oid relation) {
     LOCKTAG tag;
     SET_LOCKTAG_RELATION(tag, MyDatabaseId, relation);
-    return server_methods->try_lock(tag, ShareUpdateExclusiveLock) &&
+    return lock_broadcasts_try(tag, ShareUpdateExclusiveLock) &&
            ConditionalLockRelationOid(relation, ShareUpdateExclusiveLock);
 }
 
@@ -153,6 +155,13 @@ static void carry_out(Task task, Oid index) {
     }
 }
 
+/* Tells the other servers that the database has an index to train. Returns whether this server is to train it. */
+static bool share_training(void) {
+    status_ask(ALL_SERVERS, STATUS_TRAINING, &MyDatabaseId, sizeof MyDatabaseId);
+    ClusterState cluster = gateway_cluster();
+    return cluster_seat_is_lowest(&cluster, gateway_seat());
+}
+
 /* Does one kind of work on an index if it is due. The database is queued again whenever work is found, so that a later
  * trainer checks the result. Returns false if the work is due but falls to another server; this trainer then stops.
  */
@@ -160,7 +169,7 @@ static bool visit(Oid index, Task kind) {
     begin_transaction();
     Task task = task_for(index, kind);
     if (task != TASK_NONE) training_queue_add(MyDatabaseId);
-    bool is_own = task == kind && server_methods->share_training();
+    bool is_own = task == kind && share_training();
     if (is_own) carry_out(task, index);
     commit_transaction();
     return task != kind || is_own;
@@ -175,7 +184,7 @@ void ourodb_trainer(Datum argument) {
     SetConfigOption("event_triggers", "off", PGC_SUSET, PGC_S_OVERRIDE);
     SetConfigOption("search_path", "", PGC_SUSET, PGC_S_OVERRIDE);
     SetConfigOption("role", "none", PGC_SUSET, PGC_S_OVERRIDE);
-    server_methods->prepare_worker();
+    lock_hook_install();
     List *indexes = list_indexes();
     for (Task kind = TASK_DROP; kind <= TASK_REBUILD; kind++) {
         foreach_oid(index, indexes) {

@@ -4,7 +4,6 @@
 
 #include "../base/errors.h"
 #include "../base/oldest_moments.h"
-#include "../base/release.h"
 #include "../base/timeline.h"
 #include "../format/catalog_keys.h"
 #include "../format/column_forms.h"
@@ -88,7 +87,6 @@ static void assign_setting(const char *text, void *extra) {
 }
 
 Moment as_of_named(void) {
-    require_release_5("ourodb.as_of");
     Moment present = moment_durable();
     TimestampTz now = time_of_moment(present), time = wanted->time;
     if (time == 0)

@@ -107,7 +107,7 @@ void buffer_make_space(Bytes prefix) {
 
 void buffer_check_number(const Space *space) {
     uint64 numbers = bytes_word(space_prefix(space), 0);
-    if (numbers >> 32 == MyDatabaseId && !is_follower) oid_methods->check_own((Oid)numbers);
+    if (numbers >> 32 == MyDatabaseId && !is_follower) oids_check_own((Oid)numbers);
 }
 
 void buffer_place(Space *space, Bytes template) {
@@ -229,7 +229,6 @@ void buffer_load_pairs(Space *space, const Pair *pairs, int count) {
         space->last_loaded = bytes_copy(TopTransactionContext, pairs[count - 1].key);
         if (before.data) pfree((char *)before.data);
     }
-    oid_methods->reserve();
     buffer_check_number(space);
     buffer_place(space, NO_BYTES);
     buffer_await_place(space);

@@ -16,12 +16,11 @@
 #include "optimizer/cost.h"
 #include "utils/guc.h"
 
-enum { SHARES = 4, WARM_HITS = BOUND(8, 1) };
+enum { SHARES = 4 };
 
 static bool uses_cache;
 static TimestampTz filling_statement;
 static Size filled_bytes;
-static uint64 hits_at_last_miss;
 
 void cached_reads_init(void) {
     DefineCustomBoolVariable("ourodb.use_cache", "Lets reads use and fill the cache of rows.", NULL, &uses_cache, true,
@@ -65,7 +64,6 @@ static void fetch_neighbours(Moment moment, Bytes key, int hole_count) {
 static int fetch_keys(Moment *moment, Pair *pairs, int count) {
     count = gateway_get_some(CONNECTION_MAIN, moment, pairs, count);
     cache_counts.misses += count;
-    hits_at_last_miss = cache_counts.hits;
     if (may_fill(pairs, count)) cache_fill_keys(*moment, pairs, count);
     fetch_neighbours(*moment, pairs[any_of(count)].key, count);
     return count;
@@ -75,17 +73,7 @@ int cached_get_some(Moment *moment, Pair *pairs, int count) {
     if (!cached_reads_serve(*moment, pairs->key)) return gateway_get_some(CONNECTION_MAIN, moment, pairs, count);
     int missed[BATCH_KEYS_MAX];
     int missed_count = 0;
-    if (moment_is_open(*moment)) {
-        /* The read timestamp isn't final yet, and a cache hit needs a final one, which may mean a wait. So peek at the
-         * cache first: on a miss, the read request itself fixes the timestamp. On a hit the peek is wasted, since the
-         * real lookup after the wait loads the same memory into the processor again. So skip the peek after WARM_HITS
-         * hits in a row.
-         */
-        if (cache_counts.hits < hits_at_last_miss + WARM_HITS)
-            cache_get(moment_time(*moment), pairs, 1, missed, &missed_count);
-        if (missed_count > 0) return fetch_keys(moment, pairs, count);
-        moment_resolve(moment);
-    }
+    moment_resolve(moment);
     count = cache_get(*moment, pairs, Min(count, BATCH_KEYS_MAX), missed, &missed_count);
     int filled = 0;
     if (missed_count > 0) {
@@ -162,11 +150,6 @@ static Scanned fetch_holes(Moment *moment, const MapRead *read, Scanned known) {
     return all;
 }
 
-static bool is_one_hole(const MapRead *read, Span span) {
-    return read->hole_count == 1 && bytes_equal(read->holes->first, span.first) &&
-           bytes_equal(read->holes->end, span.end);
-}
-
 /* Replaces a scan's many holes (key spans that the cache lacks) with a single one, from the first hole to where the
  * scan has stopped, and drops the cached rows within it. Reading these rows again costs the store much less than
  * seeking to each hole.
@@ -180,16 +163,8 @@ static void join_holes(MapRead *read, Scanned *known) {
 
 Scanned cached_scan_spans(Moment *moment, const Span *spans, int count, bool is_backward, int count_max) {
     Assert(cached_reads_serve(*moment, spans->first));
-    MapRead read = {.moment = moment_time(*moment), .is_backward = is_backward, .count_max = count_max};
-    if (moment_is_open(*moment)) {
-        MapRead look = read;
-        look.count_max = 1;
-        Bytes reached = cache_read(&look, spans, 1);
-        look.count_max = count_max;
-        if (count == 1 && is_one_hole(&look, *spans)) return fetch_holes(moment, &look, (Scanned){.reached = reached});
-        moment_resolve(moment);
-        read.moment = *moment;
-    }
+    moment_resolve(moment);
+    MapRead read = {.moment = *moment, .is_backward = is_backward, .count_max = count_max};
     Bytes reached = cache_read(&read, spans, count);
     Scanned known = {read.pairs, read.count, reached};
     if (count == 1 && read.hole_count >= Max(CACHE_HOLE_ROWS, read.count / CACHE_HOLE_ROWS)) join_holes(&read, &known);

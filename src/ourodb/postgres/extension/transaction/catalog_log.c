@@ -9,6 +9,7 @@
 
 #include "../base/servers.h"
 #include "../format/catalog_keys.h"
+#include "lock_broadcasts.h"
 
 #include "libpq/pqformat.h"
 #include "miscadmin.h"

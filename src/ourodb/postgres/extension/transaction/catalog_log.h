@@ -6,8 +6,22 @@
 
 #pragma once
 
+#include "../base/bytes.h"
 #include "buffer.h"
-#include "server_methods.h"
+
+/* The kinds of notes. */
+typedef enum {
+    NOTE_BARRIER = 'b',  /* No object, and no value: the commit had raised the DDL barrier. */
+    NOTE_RECOUNT = 'c',  /* A table: RowCounts. */
+    NOTE_DATABASE = 'd', /* No object: the database of the commit. It comes first. */
+    NOTE_FLAGS = 'f',    /* A relation: RelationFlags. */
+    NOTE_CACHES = 'i',   /* No object: SharedInvalidationMessages of PostgreSQL 18. */
+    NOTE_LOCKS = 'l',    /* No object: lock_broadcasts_for_replay. It comes second. */
+    NOTE_SPACE = 'm',    /* A space that it has made: its Past in one byte, and its source. */
+    NOTE_RELOAD = 'r',   /* No object, and no value. */
+    NOTE_SETTING = 's',  /* A name, or none for all: its value, or none. Each ends with a zero. */
+    NOTE_TEMPLATE = 't', /* A database that it has made: the template. */
+} NoteKind;
 
 /* The flags of a relation's row in pg_class that travel as a note. PostgreSQL sets some of them in place, and each
  * server's VACUUM may clear its own.

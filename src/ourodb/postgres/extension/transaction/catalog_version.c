@@ -5,8 +5,8 @@
  * can have a statement rewritten again, so the moment goes back to just before that commit.
  *
  * That hides nothing which the statement has to see. It has passed the DDL barrier, so the commit got its time after
- * the statement began, and after its backend's earlier commits and row locks. Among many servers, the earlier holders
- * of its table locks have released these only once the local catalog was up to date.
+ * the statement began, and after its backend's earlier commits and row locks. The earlier holders of its
+ * table locks have released these only once the local catalog was up to date.
  */
 
 #include "catalog_version.h"
@@ -17,7 +17,6 @@
 #include "../format/rows.h"
 #include "ddl_barrier.h"
 #include "rewrites.h"
-#include "server_methods.h"
 
 #include "access/genam.h"
 #include "access/xact.h"
@@ -44,7 +43,6 @@ static Journal *commits;
 static struct {
     bool is_valid;
     TimestampTz message;
-    bool may_lack_ddl;
     int64 commits; /* How many commits' invalidations the backend has. */
 } refreshed;
 
@@ -85,6 +83,16 @@ void catalog_version_note_commit(Moment time, bool had_barrier) {
     journal_finish_item(commits);
 }
 
+/* This restores MyProc->waitLockMode, so that may_keep_version doesn't take the wait for the planner's wait for a table. */
+static void await_end_of(TransactionId xid) {
+    LOCKTAG tag;
+    SET_LOCKTAG_TRANSACTION(tag, xid);
+    LOCKMODE last_awaited = MyProc->waitLockMode;
+    LockAcquire(&tag, ShareLock, false, false);
+    LockRelease(&tag, ShareLock, false);
+    MyProc->waitLockMode = last_awaited;
+}
+
 /* Brings this backend's catalog caches up to date with all DDL commits in the shared journal. A commit enters the
  * journal before it sends its invalidation messages, and releases the lock on its xid afterwards, so wait for that lock
  * first. Only the last MaxBackends items are checked, since each backend has at most one unfinished commit.
@@ -94,9 +102,7 @@ static void await_commits(void) {
     for (int64 number = Max(refreshed.commits, count - MaxBackends); number < count; number++) {
         DdlCommit commit;
         if (!journal_read(commits, number, &commit) || !TransactionIdIsValid(commit.xid)) continue;
-        LOCKTAG tag;
-        SET_LOCKTAG_TRANSACTION(tag, commit.xid);
-        ddl_barrier_await_lock(&tag);
+        await_end_of(commit.xid);
     }
     AcceptInvalidationMessages();
     refreshed.commits = count;
@@ -119,13 +125,12 @@ void catalog_version_refresh(void) {
     refreshed.is_valid = true;
     refreshed.message = GetCurrentStatementStartTimestamp();
     planning.has_missed_ddl = false;
-    refreshed.may_lack_ddl = !ddl_barrier_pass();
+    ddl_barrier_pass();
     accept_commits();
 }
 
 static CatalogVersion present_version(void) {
-    Moment least = server_methods->least_moment();
-    return (CatalogVersion){journal_count(commits), SharedInvalidMessageCounter, least, refreshed.may_lack_ddl};
+    return (CatalogVersion){journal_count(commits), SharedInvalidMessageCounter};
 }
 
 /* DDL has committed during planning. Returns whether the plan may still count as made for the earlier catalog
@@ -184,10 +189,7 @@ CatalogVersion catalog_version_of(const PlannedStmt *plan) {
     return version;
 }
 
-bool catalog_version_is_current(const CatalogVersion *version) {
-    server_methods->pass_barrier_again();
-    return journal_count(commits) == version->commits;
-}
+bool catalog_version_is_current(const CatalogVersion *version) { return journal_count(commits) == version->commits; }
 
 /* Whether one of the plan's tables, or an index that it has locked, got its present storage after the timestamp
  * `moment`, in which case the plan's read timestamp can't go back that far. That can happen because a plan locks its
@@ -236,13 +238,6 @@ static void refuse_outdated_plan(const CatalogVersion *version, EState *state) {
     }
 }
 
-static void await_spaces(EState *state) {
-    for (Index i = 0; i < state->es_range_table_size; i++) {
-        Relation table = state->es_relations[i];
-        if (table && table_is_stored(table)) server_methods->await_space(relation_space(table));
-    }
-}
-
 /* The time of the last commit of DDL that a version has, or 0. */
 static Moment last_time_of(const CatalogVersion *version) {
     DdlCommit last;
@@ -265,8 +260,8 @@ static void refuse_changed_tables(const CatalogVersion *version, EState *state) 
 }
 
 void catalog_version_limit_moment(const CatalogVersion *version, EState *state, Moment *moment) {
-    if (!server_methods->pass_barrier_again()) await_spaces(state);
-    Moment limit = moment_time(*moment), without_barrier = MOMENT_NEWEST;
+    Assert(!moment_is_open(*moment));
+    Moment limit = *moment, without_barrier = MOMENT_NEWEST;
     bool is_amid_commit = false;
     for (int64 number = version->commits, count = journal_count(commits); number < count; number++) {
         DdlCommit commit;
@@ -277,21 +272,21 @@ void catalog_version_limit_moment(const CatalogVersion *version, EState *state, 
         bool has_same_time = commit.time == last_time_of(version);
         if (commit.had_barrier && !has_same_time) limit = Min(limit, commit.time - 1);
         else without_barrier = Min(without_barrier, commit.time);
-        is_amid_commit |= has_same_time && commit.time <= moment_time(*moment);
+        is_amid_commit |= has_same_time && commit.time <= *moment;
     }
-    if (limit == moment_time(*moment) && without_barrier > limit) return;
+    if (limit == *moment && without_barrier > limit) return;
     bool has_later_space = uses_later_space(state, limit);
-    bool goes_back = !has_later_space && limit >= version->least;
-    if (goes_back) *moment = limit | (*moment & MOMENT_PROPOSED);
-    if (goes_back) oldest_moment_note(limit);
+    if (!has_later_space) {
+        *moment = limit;
+        oldest_moment_note(limit);
+    }
     /* Moving the read timestamp back to before the DDL doesn't protect a plan that writes or locks rows: a row lock
      * returns the newest version, whatever the timestamp. Such a plan goes on to check its privileges again.
      */
     bool locks_rows = writes(state->es_plannedstmt) || state->es_plannedstmt->rowMarks;
-    if (goes_back && without_barrier > limit && !locks_rows) return;
+    if (!has_later_space && without_barrier > limit && !locks_rows) return;
     accept_commits();
     ExecCheckPermissions(state->es_range_table, state->es_rteperminfos, true);
-    if (without_barrier <= limit || has_later_space || (!goes_back && version->may_lack_ddl))
-        refuse_outdated_plan(version, state);
+    if (without_barrier <= limit || has_later_space) refuse_outdated_plan(version, state);
     if (is_amid_commit) refuse_changed_tables(version, state);
 }

@@ -13,8 +13,6 @@
 typedef struct {
     int64 commits;        /* How many commits of DDL it has. */
     uint64 invalidations; /* How many messages the backend had accepted. */
-    Moment least;         /* The plan may not read as of an earlier moment. */
-    bool may_lack_ddl;    /* The statement has left a slow commit behind at the DDL barrier. */
 } CatalogVersion;
 
 void catalog_version_init(void);

@@ -4,16 +4,15 @@
  * also writes its ids to the store, and that key's timestamp is the answer: the same on all servers, after restarts,
  * and in the order of the commits. The keys form a ring, in which new ids overwrite old ones, so nothing trims them.
  *
- * The functions take only 32 bits. While all nodes serve, the local ids of two servers can have the same, so only
- * global ids are recorded. A null for a committed local id would be a wrong answer, so such an id is refused.
+ * The functions take only 32 bits. The local ids of two servers can have the same, so only global ids are recorded. A
+ * null for a committed local id would be a wrong answer, so such an id is refused.
  */
 
 #include "commit_timestamps.h"
 
 #include "../base/builtins.h"
 #include "../base/errors.h"
-#include "../base/oracle_moments.h"
-#include "../base/release.h"
+#include "../base/moments.h"
 #include "../base/servers.h"
 #include "../base/shared_memory.h"
 #include "../base/timeline.h"
@@ -34,7 +33,9 @@
 /* The ring has more ids than PostgreSQL keeps by default, which is autovacuum_freeze_max_age. */
 enum { RING_XIDS = 1 << 28 };
 
-/* A transaction may have millions of savepoints. Its ids within one aligned group share the key of the last of them. */
+/* Up to 0.6.0, a cluster with a single server recorded its local ids, with those of savepoints. A transaction's ids within
+ * one aligned group share the key of the last of them.
+ */
 enum { GROUP_XIDS = 1024 };
 
 static int key_count;
@@ -48,22 +49,14 @@ static Bytes key_of(Bytes prefix, uint32 number) {
 
 /* Writing */
 
-static void put_ids(Bytes key, const TransactionId *ids, int count) {
-    uint32 *stored = palloc_array(uint32, count);
-    for (int i = 0; i < count; i++) stored[i] = pg_hton32(ids[i]);
-    buffer_put(key, (Bytes){(char *)stored, count * sizeof *stored}, FirstCommandId);
+static void record_id(TransactionId id) {
+    uint32 stored = pg_hton32(id);
+    buffer_put(key_of(COMMITTED_XIDS_PREFIX, id % RING_XIDS), (Bytes){(char *)&stored, sizeof stored}, FirstCommandId);
     key_count++;
 }
 
-static void record_ids(const TransactionId *ids, int count) {
-    for (int first = 0, end; first < count; first = end) {
-        for (end = first + 1; end < count && ids[end] / GROUP_XIDS == ids[first] / GROUP_XIDS;) end++;
-        put_ids(key_of(COMMITTED_XIDS_PREFIX, ids[end - 1] % RING_XIDS), ids + first, end - first);
-    }
-}
-
 /* Records in the store that this server has used the block of local xids that contains `xid`, so that rows may have
- * them as their xmin. Local xids get no commit timestamps while all nodes serve. With this record, any server that is
+ * them as their xmin. Local xids get no commit timestamps. With this record, any server that is
  * asked for one can raise an error, instead of wrongly answering null.
  */
 static void note_local_block(TransactionId xid) {
@@ -80,21 +73,8 @@ void commit_timestamps_before_commit(void) {
     key_count = 0;
     TransactionId top = GetTopTransactionIdIfAny();
     if (!track_commit_timestamp || !TransactionIdIsValid(top) || is_follower || !IsUnderPostmaster) return;
-    if (all_serve) {
-        if (buffer_spaces()) note_local_block(top);
-        if (global_xid_if_assigned()) record_ids(&(TransactionId){global_xid_if_assigned()}, 1);
-    } else if (buffer_spaces() || (AmRegularBackendProcess() && !proc_exit_inprogress)) {
-        TransactionId *children;
-        int count = xactGetCommittedChildren(&children);
-        TransactionId *ids = palloc_array(TransactionId, 1 + count);
-        ids[0] = top;
-        for (int i = 0; i < count; i++) ids[1 + i] = children[i];
-        record_ids(ids, 1 + count);
-        /* Record the xid for pg_last_committed_xact(), which takes the newest of these keys. Each backend writes a key
-         * of its own, since all commits would queue for the lock of a single one.
-         */
-        put_ids(key_of(LAST_XIDS_PREFIX, MyProcNumber), &top, 1);
-    }
+    if (buffer_spaces()) note_local_block(top);
+    if (global_xid_if_assigned()) record_id(global_xid_if_assigned());
 }
 
 int commit_timestamps_key_count(void) { return key_count; }
@@ -132,8 +112,7 @@ static Datum timestamp_of(Moment moment) {
 
 /* Returns the stored commit timestamp of an xid, or 0 if no record has it. A transaction's xids within one group of
  * GROUP_XIDS share the key of the last, so the scan goes on to the group's end. Keys are reused modulo RING_XIDS, so
- * the full xids in the value must be compared. Only a single server groups xids, but many servers are also asked for
- * those of an earlier single one.
+ * the full xids in the value must be compared.
  */
 static Moment stored_moment(TransactionId xid) {
     uint32 place = xid % RING_XIDS, last = place | (GROUP_XIDS - 1);
@@ -160,11 +139,11 @@ static bool has_committed_here(TransactionId xid) {
     return has_committed;
 }
 
-/* Called while all nodes serve, for an xid without a stored commit timestamp. Returns if null is the right answer,
- * which means that the xid hasn't committed while track_commit_timestamp was on. Raises an error if it may have
- * committed unrecorded: it is some server's local xid, or the upgrade that records global xids is unfinished.
+/* For an xid without a stored commit timestamp. Returns if null is the right answer, which means that the xid hasn't
+ * committed while track_commit_timestamp was on. Raises an error for a server's local xid, which may have committed
+ * unrecorded.
  */
-static void check_unrecorded_among_servers(TransactionId xid, bool is_local) {
+static void check_unrecorded(TransactionId xid, bool is_local) {
     Pair pairs[] = {{.key = key_of(LOCAL_XIDS_PREFIX, xid / BLOCK_XIDS)}, {.key = XID_COUNTER_KEY}};
     gateway_get(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, pairs, lengthof(pairs));
     Bytes counter = pairs[1].value;
@@ -174,12 +153,8 @@ static void check_unrecorded_among_servers(TransactionId xid, bool is_local) {
      */
     bool is_global = counter.data && (uint32)(xid - first) < (uint32)(bytes_word(counter, sizeof first) - first);
     if (!is_global && (is_local || pairs[0].value.data))
-        refuse(
-            "the commit timestamp of a server's local transaction id, such as a row's xmin, while all nodes serve",
-            "Store pg_current_xact_id() in the row, and ask for that id. `ouro servers one` goes back to one server.");
-    if (!cluster_can(CAN_SHARE_COMMIT_TIMESTAMPS))
-        refuse("commit timestamps while all nodes serve, until the upgrade to 0.6.0 is finished",
-               "`ouro upgrade` shows what it waits for.");
+        refuse("the commit timestamp of a server's local transaction id, such as a row's xmin",
+               "Store pg_current_xact_id() in the row, and ask for that id.");
 }
 
 /* Returns an xid's commit timestamp, or 0 where pg_xact_commit_timestamp() is to return null. */
@@ -190,16 +165,12 @@ static Moment commit_moment(TransactionId xid) {
     bool is_local = has_committed_here(xid);
     Moment moment = stored_moment(xid);
     if (moment != 0) return moment;
-    if (!all_serve && is_local)
-        refuse("the commit timestamp of a transaction with which a server has rebuilt or maintained its catalog",
-               "Record the times of DDL with an event trigger.");
-    if (!all_serve) return 0;
     /* The client may have learned of the commit from another server, after this server's last timestamp from the
      * oracle. So take a new timestamp, and look once more before concluding that there is no record.
      */
     moment_refresh();
     moment = stored_moment(xid);
-    if (moment == 0) check_unrecorded_among_servers(xid, is_local);
+    if (moment == 0) check_unrecorded(xid, is_local);
     return moment;
 }
 
@@ -233,20 +204,7 @@ static Datum commit_timestamp_and_origin(PG_FUNCTION_ARGS) {
 
 static Datum last_commit(PG_FUNCTION_ARGS) {
     if (!track_commit_timestamp) return pg_last_committed_xact(fcinfo);
-    servers_require_one("pg_last_committed_xact()");
-    Moment moment = 0;
-    TransactionId xid = InvalidTransactionId;
-    for (Span rest = span_under(LAST_XIDS_PREFIX); !span_is_empty(rest);) {
-        Scanned page = gateway_scan_timed(&rest, 1, false, SCAN_KEYS_MAX);
-        for (int i = 0; i < page.count; i++) {
-            if (moment_in(page.pairs[i].value) <= moment) continue;
-            moment = moment_in(page.pairs[i].value);
-            xid = id_in(page.pairs[i].value, 0);
-        }
-        rest.first = page.reached;
-    }
-    Datum values[] = {TransactionIdGetDatum(xid), timestamp_of(moment), ObjectIdGetDatum(InvalidOid)};
-    return result_row(fcinfo, moment, values);
+    refuse("pg_last_committed_xact()", "Store pg_current_xact_id() in your rows, and ask pg_xact_commit_timestamp().");
 }
 
 void commit_timestamps_init(void) {

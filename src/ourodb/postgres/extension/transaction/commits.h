@@ -7,17 +7,8 @@
 #include "nodes/pg_list.h"
 #include "utils/snapshot.h"
 
-void commits_init(void);
-/* Has pg_xact_status() answer for the local ids, which only a cluster's only server shows. */
-void commits_replace_status(void);
-
 /* Commits PostgreSQL's transaction in the store, as gateway_commit. Each error afterwards ends the connection. */
 Moment commit_in_store(const Pair *fates, int fate_count, const Pair *writes, int write_count);
 
 /* After PostgreSQL's own commit or abort, and before its locks end. Returns whether the store has committed. */
 bool commit_end(bool is_committed);
-
-/* Returns the xids that have committed in the store up to `moment`, but that PostgreSQL's snapshot, which was taken
- * earlier, still counts as running. The timestamp must be closed: given out or confirmed by the gateway.
- */
-List *commits_hidden_by(Snapshot snapshot, Moment moment);

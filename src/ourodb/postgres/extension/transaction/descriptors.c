@@ -10,7 +10,6 @@
 #include <unistd.h>
 
 #include "../base/relations.h"
-#include "../base/release.h"
 #include "../format/catalog_keys.h"
 #include "../format/gist_classes.h"
 #include "../format/index_formats.h"
@@ -176,7 +175,7 @@ SpaceDescriptor descriptor_of(Relation relation) {
 }
 
 static void give(RelFileLocator locator, Bytes value) {
-    if (release_allows(CAN_STORE_DESCRIPTORS)) transaction_put(key_of(locator.relNumber), value);
+    transaction_put(key_of(locator.relNumber), value);
     descriptor_adopt(locator, value);
     layouts_outdate();
 }
@@ -198,21 +197,20 @@ static bool replaces_spread_table(Relation table, RelFileLocator locator) {
     Oid oid = strncmp(name, prefix, strlen(prefix)) == 0 ? atooid(name + strlen(prefix)) : InvalidOid;
     bool is_locked = OidIsValid(oid) && CheckRelationOidLockedByMe(oid, AccessExclusiveLock, false);
     Relation original = is_locked ? try_relation_open(oid, NoLock) : NULL;
-    if (!original) return spreads_new && raise_to_format_3();
+    if (!original) return spreads_new;
     bool is_spread = is_spread_table(original);
     relation_close(original, NoLock);
     return is_spread;
 }
 
 void descriptor_give_to_table(Relation table, RelFileLocator locator) {
-    SpaceDescriptor descriptor = {.format = release_allows(CAN_STORE_LONG_VALUES) ? FORMAT_APART : FORMAT_PLAIN,
-                                  .is_spread = replaces_spread_table(table, locator)};
+    SpaceDescriptor descriptor = {.format = FORMAT_APART, .is_spread = replaces_spread_table(table, locator)};
     give(locator, encode(table, &descriptor));
 }
 
 bool descriptor_can_spread(Relation index) {
     Form_pg_index form = index->rd_index;
-    if (index->rd_amhandler != F_BTHANDLER || form->indisexclusion || index_format_of_build(index) != FORMAT_PLAIN)
+    if (index->rd_amhandler != F_BTHANDLER || form->indisexclusion || index_newest_format(index) != FORMAT_PLAIN)
         return false;
     IndexInfo *info = index_info_of(index);
     for (int i = 0; form->indisunique && i < form->indnkeyatts; i++) {
@@ -264,18 +262,15 @@ static bool copies_spread_index(Relation index) {
  * wishes, so check that first.
  */
 static bool is_to_be_spread(Relation index) {
-    if (spreads_new) return descriptor_can_spread(index) && raise_to_format_3();
+    if (spreads_new) return descriptor_can_spread(index);
     return OidIsValid(get_extension_oid("ourodb", true)) && descriptor_can_spread(index) &&
            (is_wished(RelationGetRelid(index)) || copies_spread_index(index));
 }
 
 SpaceDescriptor descriptor_for_index(Relation index) {
-    Format format = index_format_of_build(index);
-    if (format == FORMAT_CELLS && gist_has_new_forms(index) && raise_to_format_4())
-        return describe(index, format, gist_form_of);
-    if (format == FORMAT_CELLS || format == FORMAT_BORROWED_TERMS) return describe(index, format, gist_former_form_of);
+    Format format = index_newest_format(index);
+    if (format == FORMAT_CELLS || format == FORMAT_BORROWED_TERMS) return describe(index, format, gist_form_of);
     bool is_spread = is_to_be_spread(index);
-    if (!release_allows(CAN_STORE_DESCRIPTORS)) return describe(index, first_format_of(index), form_by_catalog);
     SpaceDescriptor descriptor = describe(index, format, form_of_new_index);
     descriptor.is_spread = is_spread;
     for (int i = 0; index->rd_index->indisunique && i < index->rd_index->indnkeyatts; i++) {
@@ -354,10 +349,10 @@ static bool lacks_descriptor(Oid index) {
            !read_stored(form->relfilenode).data;
 }
 
-/* Calls `visit` for each index whose keys DDL could make unreadable: it has no stored descriptor, so its key encodings
+/* Stores the descriptor of each index whose keys DDL could make unreadable: it has no stored descriptor, so its key encodings
  * (forms) are derived from the catalog, and its operator classes are of a kind that can change.
  */
-static void visit_endangered(void (*visit)(Relation)) {
+static void describe_endangered(void) {
     scratch_begin();
     Relation catalog = table_open(IndexRelationId, AccessShareLock);
     SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
@@ -366,7 +361,7 @@ static void visit_endangered(void (*visit)(Relation)) {
         if (oid < FirstNormalObjectId || has_fixed_forms(row) || !lacks_descriptor(oid)) continue;
         Relation index = try_index_open(oid, AccessShareLock);
         if (!index) continue;
-        if (index_is_stored(index) && index->rd_index->indisready) visit(index);
+        if (index_is_stored(index) && index->rd_index->indisready) give(index->rd_locator, value_of(index));
         index_close(index, AccessShareLock);
     }
     systable_endscan(scan);
@@ -374,24 +369,6 @@ static void visit_endangered(void (*visit)(Relation)) {
     scratch_end();
 }
 
-static void fix_forms(Relation index) { give(index->rd_locator, value_of(index)); }
-
-static void check_forms(Relation index) {
-    if (bytes_equal(value_of(index), by_catalog(index))) return;
-    require_release_5(psprintf("changing how the columns of index \"%s\" hash", RelationGetRelationName(index)));
-    /* The statement has changed the key encoding that the catalog implies for this index. require_release_5 hasn't
-     * refused, so the cluster's upgrade has finished during the statement: at its start, descriptors couldn't be stored
-     * yet. Store the locally cached one now, which still has the former encoding.
-     */
-    fix_forms(index);
-}
-
 void descriptors_before_statement(Node *statement) {
-    if (!creating_extension && may_change_forms(statement)) visit_endangered(fix_forms);
-}
-
-void descriptors_after_statement(Node *statement) {
-    if (creating_extension || !may_change_forms(statement)) return;
-    CommandCounterIncrement();
-    visit_endangered(check_forms);
+    if (!creating_extension && may_change_forms(statement)) describe_endangered();
 }

@@ -5,7 +5,7 @@
  *   u8 format | for each key column of an index: u8 form | u32 hash function or encoding | u32 fingerprint | if it is spread: u8 16
  *
  * A primary key that holds the rows has a descriptor too, with the forms of the rows' keys. Spaces from before
- * RELEASE_5 have no descriptor. They have the format and the forms that column_forms.c takes from the catalog.
+ * 0.4.0 have no descriptor. They have the format and the forms that column_forms.c takes from the catalog.
  */
 
 #pragma once
@@ -52,6 +52,5 @@ void descriptor_adopt(RelFileLocator locator, Bytes value);
  */
 void descriptor_disown_weights(Relation index);
 
-/* Around each utility statement: keeps it from changing the forms of the indexes without a descriptor. */
+/* Before each utility statement: keeps it from changing the forms of the indexes without a descriptor. */
 void descriptors_before_statement(Node *statement);
-void descriptors_after_statement(Node *statement);

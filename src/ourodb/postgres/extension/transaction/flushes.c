@@ -3,7 +3,6 @@
 #include "flushes.h"
 
 #include "../base/cache.h"
-#include "../base/release.h"
 #include "../base/shared_memory.h"
 #include "../format/chunks.h"
 
@@ -46,13 +45,12 @@ static bool is_large(int64 count, Size bytes) {
 void flushes_put_off(void) { locks.stay_once = true; }
 
 bool flushes_before_lock(const Pair *pairs, int count) {
-    bool flushes = false;
-    if (locks.stay_once) {
-        locks.stay_once = false;
-    } else if (is_large(locks.count, locks.bytes)) {
+    bool flushes = !locks.stay_once && is_large(locks.count, locks.bytes);
+    locks.stay_once = false;
+    if (flushes) {
         locks.count = locks.bytes = 0;
-        flushes = locks.follow_flush = locks.follow_flush || cluster_can(CAN_FLUSH_INTENTS);
-        if (flushes) gateway_flush(NULL, 0);
+        locks.follow_flush = true;
+        gateway_flush(NULL, 0);
     }
     locks.count += count;
     for (int i = 0; i < count; i++) locks.bytes += pairs[i].key.length;
@@ -117,10 +115,6 @@ void flushes_before_commit(void) {
      */
     bool must_flush = is_large(count, bytes + freed_bytes) || (count > BATCH_KEYS_MAX && gateway_has_flushed());
     if (!must_flush && (!has_huge_value || takes_huge_room(bytes))) return;
-    if (!cluster_can(CAN_FLUSH_INTENTS)) {
-        gateway_check_commit_bytes(bytes);
-        return;
-    }
     foreach_ptr(Space, space, buffer_spaces()) {
         if (may_flush(space)) flush_space(space);
     }

@@ -8,9 +8,8 @@
 
 #include "../base/bounds.h"
 #include "../base/gateway.h"
-#include "../base/oracle_moments.h"
+#include "../base/moments.h"
 #include "../base/shared_memory.h"
-#include "lock_broadcasts.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -32,7 +31,6 @@ typedef struct {
 typedef struct {
     LOCALLOCKTAG key;
     bool is_granted;
-    bool is_broadcast;          /* Servers of 0.4.0 know only lock broadcasts. */
     SubTransactionId savepoint; /* Invalid if it lasts as long as PostgreSQL's own lock. */
 } Entry;
 
@@ -142,19 +140,12 @@ static Entry *entry_of(LOCALLOCKTAG lock) {
 bool global_locks_take(LOCALLOCKTAG lock, bool may_wait) {
     if (!IsUnderPostmaster) return true;
     Entry *entry = entry_of(lock);
-    if (!entry->is_granted) {
-        Reply reply = ask_manager(lock, may_wait);
-        if (reply.status == ANSWER_BUSY) {
-            hash_search(entries, &lock, HASH_REMOVE, NULL);
-            return false;
-        }
-        entry->is_granted = true;
-        entry->is_broadcast =
-            reply.flags & FLAG_MORE && lock.lock.locktag_type == LOCKTAG_ADVISORY && lock.mode == ExclusiveLock;
+    if (entry->is_granted) return true;
+    if (ask_manager(lock, may_wait).status == ANSWER_BUSY) {
+        hash_search(entries, &lock, HASH_REMOVE, NULL);
+        return false;
     }
-    if (!entry->is_broadcast) return true;
-    if (!may_wait) return lock_broadcasts_try(lock.lock, lock.mode);
-    lock_broadcasts_take((LockRequest){lock.lock, lock.mode, REQUEST_LOCK, InvalidOid});
+    entry->is_granted = true;
     return true;
 }
 

@@ -6,8 +6,8 @@
 
 #include "global_xids.h"
 
-#include "../base/oracle_moments.h"
-#include "../base/release.h"
+#include "../base/errors.h"
+#include "../base/moments.h"
 #include "../base/servers.h"
 #include "../base/shared_memory.h"
 #include "../format/rows.h"
@@ -24,7 +24,6 @@ static volatile TransactionId *running;
 
 static struct {
     bool has_asked;
-    bool shows_local_id;
     uint64 id;
     TransactionId avoided;
 } own;
@@ -40,8 +39,6 @@ static uint64 id_after(uint64 id) {
     FullTransactionIdAdvance(&next);
     return next.value;
 }
-
-static bool is_upgraded(void) { return writers_know_xids() || cluster_can(CAN_USE_GLOBAL_XIDS); }
 
 /* Returns the initial value of the stored counter of global xids: the first id, the next id, and the cluster's
  * incarnation. Global ids must exceed all local ones, so they begin in the epoch after that of the latest server, which
@@ -72,9 +69,8 @@ static uint64 ensure_counter(void) {
 
 uint64 global_xid_assign(void) {
     if (own.id) return own.id;
-    uint64 local = GetTopFullTransactionId().value;
-    own.shows_local_id = own.shows_local_id || (!is_upgraded() && writer_try_local_xid());
-    if (own.shows_local_id) return local;
+    /* Like PostgreSQL's function, this gives the transaction a local id too. The views find the global one by it. */
+    GetTopTransactionId();
     scratch_begin();
     if (!writers_know_xids()) ensure_counter();
     own.has_asked = true;
@@ -148,12 +144,6 @@ int32 global_xid_age(TransactionId xid) {
     return DatumGetInt32(DirectFunctionCall1(xid_age, TransactionIdGetDatum(local_id_of(xid))));
 }
 
-static void require_upgrade(const char *function) {
-    if (!is_upgraded())
-        refuse(psprintf("%s while all nodes serve, until the upgrade to 0.5.0 is finished", function),
-               "`ouro upgrade` shows what it waits for. `ouro servers one` goes back to one server.");
-}
-
 /* Aborts those of the open global xids whose server has ended, and returns whether there were any. `open` has their
  * stored pairs: the key ends with the xid, and the value names the seat (registration) of the server that runs it.
  */
@@ -205,8 +195,7 @@ GlobalSnapshot global_snapshot_at(Moment moment) {
      */
     static Moment last_moment;
     static uint64 last_oldest;
-    require_upgrade("pg_current_snapshot()");
-    if (moment_is_past(moment)) servers_require_one("pg_current_snapshot() under ourodb.as_of");
+    if (moment_is_past(moment)) refuse("pg_current_snapshot() under ourodb.as_of", "Reset that setting first.");
     Bytes counter = NO_BYTES;
     List *open = read_open_ids(moment, moment >= last_moment ? last_oldest : 0, &counter);
     uint64 first = counter.data ? bytes_word(counter, 0) : ensure_counter();
@@ -224,7 +213,6 @@ GlobalSnapshot global_snapshot_at(Moment moment) {
 }
 
 XidOutcome global_xid_outcome(uint64 id) {
-    require_upgrade("pg_xact_status()");
     if (!writers_know_xids()) ensure_counter();
     Moment moment = MOMENT_NEW;
     moment_refresh();

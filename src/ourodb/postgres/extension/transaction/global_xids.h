@@ -15,7 +15,7 @@ typedef enum { XID_FORGOTTEN, XID_IN_PROGRESS, XID_COMMITTED, XID_ABORTED, XID_I
 
 void global_xids_init(void);
 
-/* Returns the transaction's id, and takes one if it has none. While servers of 0.4.0 may run, that is the local id. */
+/* Returns the transaction's id, and takes one if it has none. */
 uint64 global_xid_assign(void);
 
 /* The transaction's global id, or 0. */
@@ -36,9 +36,7 @@ TransactionId global_xid_from_local(TransactionId xid);
 /* Computes age(xid): for the last 32 bits of a global id by the global counter, and else as PostgreSQL does. */
 int32 global_xid_age(TransactionId xid);
 
-/* Reads which global xids were running at a closed timestamp, one that the gateway has given out or confirmed. Like
- * global_xid_outcome, it raises 0A000 during the upgrade from 0.4.0.
- */
+/* Reads which global xids were running at a closed moment. */
 GlobalSnapshot global_snapshot_at(Moment moment);
 
 XidOutcome global_xid_outcome(uint64 id);

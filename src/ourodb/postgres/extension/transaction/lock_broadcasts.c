@@ -8,7 +8,7 @@
 
 #include "../base/bounds.h"
 #include "../base/gateway.h"
-#include "../base/oracle_moments.h"
+#include "../base/moments.h"
 #include "../base/servers.h"
 
 #include "access/xact.h"

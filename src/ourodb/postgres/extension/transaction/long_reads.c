@@ -179,7 +179,7 @@ static void read_missing(Bytes space, Moment moment, Chunk *chunks, int count) {
 static void read_present(Oid oid, Chunk *chunks, int count) {
     Relation table = try_table_open(oid, AccessShareLock);
     if (!table) return;
-    read_missing(relation_space(table), gateway_propose_moment(), chunks, count);
+    read_missing(relation_space(table), moment_open(), chunks, count);
     table_close(table, AccessShareLock);
 }
 
@@ -193,7 +193,7 @@ static bool read_chunks(Handle handle, bool tries_present, Chunk *chunks, int co
         if (i == lengthof(handle.moments))
             ereport(ERROR, errcode(ERRCODE_DATA_CORRUPTED),
                     errmsg("a long value of the table with OID %u is missing", handle.table));
-        if (handle.moments[i] <= moment_methods->last_seen()) moment_methods->catch_up(handle.moments[i]);
+        if (handle.moments[i] <= moments_last_seen()) moments_catch_up(handle.moments[i]);
         read_missing(space_of(MyDatabaseId, handle.space), handle.moments[i], chunks, count);
     }
     return i == 0;

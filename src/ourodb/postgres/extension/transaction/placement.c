@@ -32,7 +32,6 @@ static struct {
  * that state, and removes the shards, which would otherwise stay for ever.
  */
 static void leave_trace(Bytes space) {
-    oid_methods->reserve();
     gateway_load(&(Pair){.key = key_of_long_values(space)}, 1);
     gateway_await_load();
 }

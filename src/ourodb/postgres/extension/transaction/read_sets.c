@@ -2,8 +2,6 @@
 
 #include "read_sets.h"
 
-#include "../base/release.h"
-
 #include "storage/lmgr.h"
 #include "utils/memutils.h"
 #include "utils/relfilenumbermap.h"
@@ -102,7 +100,6 @@ void read_set_lock_relations(bool (*is_own_drop)(Bytes space)) {
 }
 
 static void send_spans(Moment moment, int flags) {
-    require_release_5("SERIALIZABLE");
     join_spans(false);
     gateway_send_reads(moment, reads.spans, reads.count, flags);
 }

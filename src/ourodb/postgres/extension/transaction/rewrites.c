@@ -9,6 +9,7 @@
 
 #include "rewrites.h"
 
+#include "../base/servers.h"
 #include "../base/shared_memory.h"
 #include "as_of.h"
 #include "cached_reads.h"
@@ -32,7 +33,7 @@ void rewrites_init(void) { made_spaces = journal_create(sizeof(MadeSpace), SPACE
 
 void rewrites_note(Bytes prefix, Past past, Bytes source, Moment time) {
     MadeSpace *made = journal_begin_item(made_spaces);
-    *made = (MadeSpace){time, moment_methods->last_commit(), .past = past};
+    *made = (MadeSpace){time, servers_last_commit(), .past = past};
     memcpy(made->prefix, prefix.data, SPACE_BYTES);
     memcpy(made->source, source.data, SPACE_BYTES);
     journal_finish_item(made_spaces);
@@ -82,8 +83,7 @@ static const char *divert(Bytes key, Moment **moment, MadeSpace *made) {
     *made = trace_back(key, **moment);
     if (made->past == PAST_COPIED) return made->source;
     if (made->past == PAST_UNKNOWN || IsolationUsesXactSnapshot()) return NULL;
-    moment_resolve(*moment);
-    moment_methods->catch_up(made->time);
+    moments_catch_up(made->time);
     *moment = &made->time;
     return made->prefix;
 }
@@ -103,7 +103,7 @@ static Span transpose_span(Span span, const char *from, const char *to) {
 
 int rewrites_get_some(Moment *moment, Pair *pairs, int count) {
     Assert(count > 0);
-    moment_methods->before_read(moment);
+    moment_resolve(moment);
     if (!rewrites_exist_after(*moment)) return cached_get_some(moment, pairs, count);
     for (int i = 1; i < count; i++) {
         if (memcmp(pairs[i].key.data, pairs->key.data, SPACE_BYTES) != 0) count = i;
@@ -121,7 +121,7 @@ int rewrites_get_some(Moment *moment, Pair *pairs, int count) {
 int rewrites_scan(Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {
     MadeSpace made;
     const char *own = span->first.data;
-    moment_methods->before_read(moment);
+    moment_resolve(moment);
     const char *other = divert(span->first, &moment, &made);
     if (!other) return cached_scan(moment, span, is_backward, count_max, pairs);
     Span asked = transpose_span(*span, own, other);

@@ -7,7 +7,6 @@
 #include "row_counts.h"
 
 #include "catalog_log.h"
-#include "server_methods.h"
 
 #include "access/htup_details.h"
 #include "access/transam.h"
@@ -161,9 +160,9 @@ static void announce_recounts(void) {
         if (!relation_has_shared_counts(recount->table)) continue;
         int64 former = row_counts_known(MyDatabaseId, recount->table).counted_at;
         recount->counts.counted_at = time = Max(time, former) + 1;
-        server_methods->add_note(NOTE_RECOUNT, (Bytes){(char *)&recount->table, sizeof(Oid)},
-                                 (Bytes){(char *)&recount->counts, sizeof(RowCounts)});
-        server_methods->require_entry();
+        catalog_log_note(NOTE_RECOUNT, (Bytes){(char *)&recount->table, sizeof(Oid)},
+                         (Bytes){(char *)&recount->counts, sizeof(RowCounts)});
+        catalog_log_require_entry();
     }
 }
 

@@ -3,7 +3,7 @@
  * An exported snapshot carries its moment, so that the workers of pg_dump --jobs read the same rows. The moment lies at
  * the end of the snapshot's file. PostgreSQL ignores it there, and deletes the file in due time.
  *
- * A snapshot's name begins with its backend's number. While all nodes serve, that has the server's number in it, so any
+ * A snapshot's name begins with its backend's number. That has the server's number in it, so any
  * other server can fetch the file. It takes only the moment, since the transaction ids mean nothing there.
  */
 
@@ -11,16 +11,14 @@
 
 #include "../base/builtins.h"
 #include "../base/errors.h"
+#include "../base/moments.h"
 #include "../base/oldest_moments.h"
-#include "../base/oracle_moments.h"
 #include "../base/process_ids.h"
 #include "../base/servers.h"
 #include "../base/status.h"
 #include "as_of.h"
-#include "commits.h"
-#include "server_methods.h"
 #include "transaction.h"
-#include "xid_epochs.h"
+#include "xid_functions.h"
 
 #include "access/htup_details.h"
 #include "access/xact.h"
@@ -102,7 +100,7 @@ void snapshot_check_settable(void) {
 void snapshot_set_moment(Moment moment) {
     snapshot_check_settable();
     oldest_moment_note(moment);
-    moment_methods->catch_up(moment);
+    moments_catch_up(moment);
     *view_of(GetTransactionSnapshot()).moment = moment;
     ResetPlanCache();
 }
@@ -213,21 +211,6 @@ void snapshot_reveal(Snapshot snapshot, List *xids, TransactionId end, MemoryCon
     snapshot->suboverflowed = true;
 }
 
-Datum snapshot_of_moment(FunctionCallInfo call, Moment moment) {
-    SnapshotData copy = *GetActiveSnapshot();
-    List *xids = commits_hidden_by(&copy, moment);
-    TransactionId end = copy.xmax;
-    foreach_xid(xid, xids) {
-        TransactionIdAdvance(xid);
-        if (TransactionIdFollows(xid, end)) end = xid;
-    }
-    if (xids) snapshot_reveal(&copy, xids, end, CurrentMemoryContext);
-    PushCopiedSnapshot(&copy);
-    Datum result = pg_current_snapshot(call);
-    PopActiveSnapshot();
-    return xid_snapshot_shown(result);
-}
-
 /* Replaces pg_current_snapshot() with a result that agrees with the statement's read timestamp. Computing it can take
  * requests to all servers, and a query may call it for each row. So the last result is reused while the transaction and
  * the timestamp stay the same.
@@ -243,7 +226,7 @@ static Datum current_snapshot(PG_FUNCTION_ARGS) {
     moment_resolve(moment);
     bool has_last = last.transaction == MyProc->vxid.lxid;
     if (has_last && last.moment == *moment) return datumCopy(last.answer, false, -1);
-    Datum answer = server_methods->show_snapshot(fcinfo, *moment);
+    Datum answer = global_snapshot_datum(*moment);
     Bytes kept = bytes_copy(TopTransactionContext, (Bytes){DatumGetPointer(answer), VARSIZE(DatumGetPointer(answer))});
     if (has_last) pfree(DatumGetPointer(last.answer));
     last.transaction = MyProc->vxid.lxid;

@@ -15,11 +15,6 @@ void snapshots_init(void);
 /* Lets a snapshot see these committed transactions. Their ids, and those of their savepoints, precede `end`. */
 void snapshot_reveal(Snapshot snapshot, List *xids, TransactionId end, MemoryContext memory);
 
-/* Returns the pg_snapshot of this server's own xids at a closed timestamp, one that the gateway has given out or
- * confirmed.
- */
-Datum snapshot_of_moment(FunctionCallInfo call, Moment moment);
-
 /* Makes the transaction read at an exported snapshot's timestamp, after SET TRANSACTION SNAPSHOT has checked the name.
  */
 void snapshot_import_moment(const char *name);

@@ -52,7 +52,7 @@ static bool holds_advisory_lock(void) {
 }
 
 /* A server's own settings also reach its background workers and WAL senders, which have asked for nothing stale. */
-bool stale_reads_resolve(Moment *moment) {
-    if (max_staleness_ms == 0 || !moment_is_open(*moment) || !AmRegularBackendProcess()) return false;
-    return only_reads() && !holds_advisory_lock() && moment_resolve_stale(moment, max_staleness_ms);
+void stale_reads_resolve(Moment *moment) {
+    if (max_staleness_ms == 0 || !moment_is_open(*moment) || !AmRegularBackendProcess()) return;
+    if (only_reads() && !holds_advisory_lock()) moment_resolve_stale(moment, max_staleness_ms);
 }

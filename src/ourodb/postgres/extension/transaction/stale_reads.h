@@ -7,5 +7,5 @@
 /* Defines ourodb.max_staleness. */
 void stale_reads_init(void);
 
-/* Closes the open moment of a client's snapshot, if that may be stale. Returns whether it has. */
-bool stale_reads_resolve(Moment *moment);
+/* Closes the open moment of a client's snapshot, if that may be stale. */
+void stale_reads_resolve(Moment *moment);

@@ -28,7 +28,6 @@
 #include "lock_broadcasts.h"
 #include "read_sets.h"
 #include "rewrites.h"
-#include "server_methods.h"
 #include "stale_reads.h"
 #include "statement.h"
 
@@ -74,7 +73,7 @@ ReadView view_of(Snapshot snapshot) {
 
 bool view_begin(ReadView view) {
     if (*view.moment != MOMENT_NEW) return false;
-    *view.moment = gateway_propose_moment();
+    *view.moment = moment_open();
     return true;
 }
 
@@ -94,7 +93,7 @@ bool transaction_begin_moment(void) {
     is_latest_marked = true;
     bool is_new = view_begin((ReadView){.moment = &transaction.moment});
     if (is_new) stale_reads_resolve(&transaction.moment);
-    moment_methods->before_read(&transaction.moment);
+    moment_resolve(&transaction.moment);
     return is_new && !is_as_of;
 }
 
@@ -148,7 +147,6 @@ int transaction_get_some(ReadView view, Pair *pairs, int count) {
     }
     if (asked_count == 0) return count;
     int filled = rewrites_get_some(moment_for(view, buffer_space(asked->key)), asked, asked_count);
-    server_methods->await_space(asked->key);
     note_read(view, asked->key);
     for (int i = 0; i < filled; i++) pairs[positions[i]].value = asked[i].value;
     for (int i = 0; i < filled && view.moment == &transaction.moment && is_serializable(asked[i].key); i++) {
@@ -207,7 +205,6 @@ static int merge(ReadView view, Span span, bool is_backward, const Pair *stored,
  */
 static Scanned finish_scan(ReadView view, Span covered, bool is_backward, int count_max, Scanned stored) {
     Space *space = buffer_space(covered.first);
-    server_methods->await_space(covered.first);
     note_read(view, covered.first);
     *(is_backward ? &covered.first : &covered.end) = stored.reached;
     if (view.moment == &transaction.moment && is_serializable(covered.first)) read_set_add_page(covered, stored.count);
@@ -280,19 +277,17 @@ static bool lock_stored(Pair *pairs, int count, LockTupleMode mode, int flags, i
      * number now, in case the request below fails.
      */
     if (asked_count > 0 && flushes_before_lock(asked, asked_count)) transaction.lock_calls++;
-    /* Among many servers, a lock on a newer value normally advances this server's last read timestamp to that value's
-     * time, and row_lock_flags let it skip that request. Allow this only for the keys of tables and indexes, which
+    /* A lock on a newer value normally advances this server's last read timestamp to that value's
+     * time, and FLAG_WITH_HEAD lets it skip that request. Allow this only for the keys of tables and indexes, which
      * cache_covers tests. A catalog key is later read again as of the server's last timestamp, and that read must not
      * return an older value than the lock did.
      */
-    if (asked_count > 0 && cache_covers(asked->key)) flags |= moment_methods->row_lock_flags;
+    if (asked_count > 0 && cache_covers(asked->key)) flags |= FLAG_WITH_HEAD;
     if (asked_count > 0 && !gateway_lock_some(asked, asked_count, mode, flags, free_count)) return false;
     if (asked_count > 0) catalog_version_expire();
     transaction.lock_calls++;
-    transaction.last_read = moment_methods->last_seen();
+    transaction.last_read = moments_last_seen();
     for (int i = 0; i < asked_count; i++) {
-        if (i == 0 || memcmp(asked[i].key.data, asked[i - 1].key.data, SPACE_BYTES) != 0)
-            server_methods->await_space(asked[i].key);
         Bytes value = asked[i].value;
         if (!(flags & (value.length > 0 ? FLAG_IF_ABSENT : FLAG_IF_PRESENT)))
             buffer_grant(asked[i].key, mode, transaction.lock_calls, value);
@@ -307,8 +302,6 @@ bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int fla
 }
 
 bool transaction_lock_first_free(Pair *pairs, int count, LockTupleMode mode, int free_count) {
-    /* Nodes of 0.5.0 know only the request without a count, which means one key, and needs many servers. */
-    if (free_count == 1 && all_serve) free_count = 0;
     return lock_stored(pairs, count, mode, FLAG_FIRST_FREE | FLAG_NO_WAIT | FLAG_IF_PRESENT, free_count);
 }
 
@@ -456,12 +449,11 @@ void transaction_commit(void) {
         if (space_is_private(space) && (space->last_loaded.data || is_large)) buffer_load(space);
     }
     gateway_await_load();
-    if (transaction.changes_catalog) server_methods->raise_space_barriers();
     bool has_barrier = transaction.changes_definitions && ddl_barrier_raise();
-    if (has_barrier) server_methods->add_note(NOTE_BARRIER, (Bytes){"", 0}, NO_BYTES);
+    if (has_barrier) catalog_log_note(NOTE_BARRIER, (Bytes){"", 0}, NO_BYTES);
     Pair *writes = palloc_array(Pair, count_writes());
     int write_count = list_writes(writes);
-    uint64 entry = server_methods->add_entry(fate_count, &writes, &write_count);
+    uint64 entry = catalog_log_add(fate_count, &writes, &write_count);
     transaction.changes_catalog |= entry > 0;
     /* At SERIALIZABLE only a transaction that writes has its reads validated. The keys that end its global xid and
      * record its commit timestamp are bookkeeping, so they don't count as writes here.
@@ -492,7 +484,10 @@ void transaction_roll_back(SubTransactionId first) {
 
 void transaction_end(bool is_committed) {
     bool is_in_store = commit_end(is_committed);
-    bool has_spoiled = transaction.drops_database && server_methods->has_spoiled_database();
+    /* Past its checks, DROP DATABASE takes an id, and marks this server's copy as invalid, which no abort undoes. The other
+     * servers go on to use their copies.
+     */
+    bool has_spoiled = transaction.drops_database && TransactionIdIsValid(GetTopTransactionIdIfAny());
     if (!is_committed && ((is_in_store && transaction.changes_catalog) || has_spoiled)) {
         ereport(LOG, errmsg("the server ends, because its catalog differs from what OuroDB has committed"));
         /* Exit code 2 makes the postmaster treat this as a crash, and end all other backends too, so that none goes on

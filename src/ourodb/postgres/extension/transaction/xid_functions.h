@@ -1,4 +1,4 @@
-/* pg_current_xact_id() and its relatives, while all nodes serve. */
+/* pg_current_xact_id() and its relatives. */
 
 #pragma once
 

@@ -1,4 +1,4 @@
-/* The xmin that SQL sees and that a commit stores, while all nodes serve. */
+/* The xmin that SQL sees and that a commit stores. */
 
 #pragma once
 

@@ -11,7 +11,6 @@
 #include "adopted_indexes.h"
 
 #include "../base/relations.h"
-#include "../base/release.h"
 #include "../format/keys.h"
 #include "../transaction/buffer.h"
 #include "../transaction/descriptors.h"
@@ -63,7 +62,7 @@ static void follow_change(Relation index) {
     if (form->indisprimary == index->rd_index->indisprimary && form->indimmediate == index->rd_index->indimmediate)
         return;
     LockRelation(index, AccessExclusiveLock);
-    if (form->indimmediate && !prefers_rewrite(form->indrelid) && raise_to_format_3()) {
+    if (form->indimmediate && !prefers_rewrite(form->indrelid)) {
         descriptor_change_format(index, FORMAT_SECONDARY);
         return;
     }

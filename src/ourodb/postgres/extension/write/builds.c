@@ -11,7 +11,6 @@
 #include "builds.h"
 
 #include "../base/relations.h"
-#include "../base/release.h"
 #include "../format/index_entries.h"
 #include "../format/index_formats.h"
 #include "../format/keys.h"
@@ -68,7 +67,7 @@ typedef struct {
 } Build;
 
 Bytes build_new_space(Relation relation) {
-    oid_methods->skip_taken(MyDatabaseId);
+    oids_skip_taken(MyDatabaseId);
     RelationSetNewRelfilenumber(relation, relation->rd_rel->relpersistence);
     buffer_make_space(relation_space(relation));
     return relation_space(relation);
@@ -160,14 +159,14 @@ static void read_rows(Build *build, void (*visit)(Build *, Row, TupleTableSlot *
     /* Without writers any new moment has the newest rows. It may use the cache, and one for each page needs no history.
      */
     bool is_newest = *build->view.moment == MOMENT_NEWEST;
-    Moment moment = gateway_propose_moment();
+    Moment moment = moment_open();
     cursor->view = (ReadView){is_newest ? &moment : build->view.moment, build->view.command};
     scratch_begin();
     for (const Row *row; (row = cursor_step(cursor, ForwardScanDirection)); build->counts->heap_tuples++) {
         row_show(RelationGetRelid(build->table), row->value, NULL, slot);
         visit(build, *row, slot);
         MemoryContextReset(CurrentMemoryContext);
-        if (cursor->position == cursor->count) moment = gateway_propose_moment();
+        if (cursor->position == cursor->count) moment = moment_open();
     }
     scratch_end();
     ExecDropSingleTupleTableSlot(slot);
@@ -395,7 +394,7 @@ static void warn_if_unordered(Relation index, const IndexInfo *info) {
     }
 }
 
-bool build_fills(Relation index) { return index_format_of_build(index) != FORMAT_EMPTY; }
+bool build_fills(Relation index) { return index_newest_format(index) != FORMAT_EMPTY; }
 
 IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     Build build = {.table = table, .index = index, .counts = palloc0_object(IndexBuildResult)};
@@ -403,10 +402,7 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
         if (statement_is(T_IndexStmt))
             ereport(WARNING, errcode(ERRCODE_WARNING),
                     errmsg("OuroDB accepts the %s index \"%s\", but no query will use it",
-                           get_am_name(index->rd_rel->relam), RelationGetRelationName(index)),
-                    index_newest_format(index) != FORMAT_EMPTY
-                        ? errhint("Run REINDEX INDEX once the cluster's upgrade is finished.")
-                        : 0);
+                           get_am_name(index->rd_rel->relam), RelationGetRelationName(index)));
         descriptor_give_to_copy(index, &(SpaceDescriptor){.format = FORMAT_EMPTY});
         build.counts->heap_tuples = -1;
         return build.counts;

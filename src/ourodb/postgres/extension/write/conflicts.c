@@ -19,7 +19,6 @@
 #include "../transaction/buffer.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/long_handles.h"
-#include "../transaction/server_methods.h"
 
 #include "access/nbtree.h"
 #include "miscadmin.h"
@@ -78,13 +77,10 @@ static bool tells_rows_apart(const IndexLayout *layout) {
 
 void conflicts_warn_of_scans(Relation index) {
     if (tells_rows_apart(layout_of_index(index))) return;
-    ereport(
-        WARNING, errcode(ERRCODE_WARNING),
-        errmsg("OuroDB enforces the exclusion constraint \"%s\", but compares each new row with all others",
-               RelationGetRelationName(index)),
-        index_format_of_build(index) != index_newest_format(index)
-            ? errhint("Run REINDEX INDEX once the cluster's upgrade is finished.")
-            : errhint("For a large table, add a column that it compares with =, or use ranges, networks or places."));
+    ereport(WARNING, errcode(ERRCODE_WARNING),
+            errmsg("OuroDB enforces the exclusion constraint \"%s\", but compares each new row with all others",
+                   RelationGetRelationName(index)),
+            errhint("For a large table, add a column that it compares with =, or use ranges, networks or places."));
 }
 
 static bool values_conflict(Relation index, const IndexLayout *layout, int position, Datum existing, Datum wanted) {
@@ -236,13 +232,11 @@ static Scanned read_page(const Reach *reaches, int count, Bytes from, Moment *mo
     if (span_count == 0) return (Scanned){0};
     span_count = spans_join_overlaps(spans, span_count);
     span_count = Min(span_count, BATCH_CLAIMS_MAX);
-    moment_methods->before_read(moment);
+    moment_resolve(moment);
     /* A batch would fill the cache with spans that its own commit outdates. */
-    Scanned page = count < LOCK_AHEAD_ROWS_MIN && cached_reads_serve(*moment, spans->first)
-                       ? cached_scan_spans(moment, spans, span_count, false, page_rows)
-                       : gateway_scan_spans(CONNECTION_MAIN, moment, spans, span_count, false, page_rows);
-    server_methods->await_space(spans->first);
-    return page;
+    return count < LOCK_AHEAD_ROWS_MIN && cached_reads_serve(*moment, spans->first)
+               ? cached_scan_spans(moment, spans, span_count, false, page_rows)
+               : gateway_scan_spans(CONNECTION_MAIN, moment, spans, span_count, false, page_rows);
 }
 
 static Levels levels_in_page(const IndexLayout *layout, Scanned page) {

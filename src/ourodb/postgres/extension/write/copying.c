@@ -12,7 +12,7 @@
 
 #include "../base/relations.h"
 #include "../scan/cursor.h"
-#include "../transaction/server_methods.h"
+#include "../transaction/lock_broadcasts.h"
 #include "../transaction/statement.h"
 #include "builds.h"
 #include "unique_checks.h"
@@ -79,7 +79,7 @@ static bool try_lock(Relation table) {
     LOCKTAG tag;
     SET_LOCKTAG_RELATION(tag, MyDatabaseId, RelationGetRelid(table));
     return CheckRelationLockedByMe(table, AccessExclusiveLock, false) ||
-           (server_methods->try_lock(tag, AccessExclusiveLock) && ConditionalLockRelation(table, AccessExclusiveLock));
+           (lock_broadcasts_try(tag, AccessExclusiveLock) && ConditionalLockRelation(table, AccessExclusiveLock));
 }
 
 /* Rows that others commit just before the lock are copied too. */

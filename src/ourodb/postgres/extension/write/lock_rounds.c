@@ -8,7 +8,6 @@
 
 #include "lock_rounds.h"
 
-#include "../base/release.h"
 #include "../scan/prefetch.h"
 #include "../transaction/buffer.h"
 #include "../transaction/flushes.h"
@@ -207,7 +206,6 @@ bool lock_round_skipping_held(ComingLocks coming) {
     for (int i = 0; i < coming.count * coming.width; i++) {
         if (coming.locks[i].is_uncertain) return false;
     }
-    if (!release_allows(CAN_LOCK_FIRST_FREE_BATCHES)) return false;
     scratch_begin();
     bool is_done = true;
     uint32 calls = transaction_lock_calls();

@@ -8,13 +8,12 @@
 
 #include "long_values.h"
 
-#include "../base/release.h"
 #include "../format/chunks.h"
 #include "../format/keys.h"
 #include "../scan/cursor.h"
 #include "../transaction/buffer.h"
+#include "../transaction/global_xids.h"
 #include "../transaction/long_handles.h"
-#include "../transaction/server_methods.h"
 
 #include "access/detoast.h"
 #include "access/heaptoast.h"
@@ -45,16 +44,6 @@ typedef struct {
 } Version;
 
 static List *given_up;
-static bool awaits_upgrade; /* So this transaction has heard. */
-
-/* Whether values may lie in chunks, and apart from their rows in any table. 0.5.0 would misread or lose these. */
-static bool has_chunks(void) {
-    static bool has_them;
-    if (has_them || awaits_upgrade) return has_them;
-    has_them = cluster_can(CAN_STORE_CHUNKS) && raise_to_format_4();
-    awaits_upgrade = !has_them;
-    return has_them;
-}
 
 static void give_up(Bytes space, LongValue apart) {
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
@@ -133,7 +122,7 @@ static struct varlena *pointer_to(struct varlena *value) {
 
 static struct varlena *store_apart(Version *version, int position, struct varlena *value) {
     LongValue apart = {key_new_id(), position, .bytes = VARSIZE_ANY_EXHDR(value)};
-    if (apart.bytes > VALUE_CHUNK_BYTES && has_chunks()) apart.chunk_units = VALUE_CHUNK_BYTES / CHUNK_UNIT_BYTES;
+    if (apart.bytes > VALUE_CHUNK_BYTES) apart.chunk_units = VALUE_CHUNK_BYTES / CHUNK_UNIT_BYTES;
     put(version->table, apart, value);
     version->apart[version->count++] = apart;
     version->new_count++;
@@ -146,10 +135,7 @@ static struct varlena *place(Version *version, int position, struct varlena *val
     Form_pg_attribute column = TupleDescAttr(RelationGetDescr(version->source), position);
     value = compressed(VARATT_IS_EXTERNAL(value) ? detoast_external_attr(value) : value, column);
     bool may_leave = column->attstorage == TYPSTORAGE_EXTENDED || column->attstorage == TYPSTORAGE_EXTERNAL;
-    int bytes = VARSIZE_ANY_EXHDR(value);
-    if (!may_leave || bytes <= INLINE_BYTES_MAX) return value;
-    bool needs_chunks = bytes > VALUE_BYTES_MAX || !layout_of_table(version->table)->has_values_apart;
-    return needs_chunks && !has_chunks() ? value : store_apart(version, position, value);
+    return may_leave && VARSIZE_ANY_EXHDR(value) > INLINE_BYTES_MAX ? store_apart(version, position, value) : value;
 }
 
 /* Returns the position of the longest value with STORAGE MAIN that is inside the row, or -1 if those may all stay. */
@@ -176,22 +162,15 @@ static HeapTuple with_pointers(Version *version, HeapTuple tuple) {
         if (nulls[i] || TupleDescCompactAttr(columns, i)->attlen != -1) continue;
         values[i] = PointerGetDatum(place(version, i, (struct varlena *)DatumGetPointer(values[i])));
     }
-    for (int i; (i = next_main_to_leave(columns, values, nulls)) >= 0 && has_chunks();)
+    for (int i; (i = next_main_to_leave(columns, values, nulls)) >= 0;)
         values[i] = PointerGetDatum(store_apart(version, i, (struct varlena *)DatumGetPointer(values[i])));
     return heap_form_tuple(columns, values, nulls);
 }
 
-/* One key takes the row. 0.5.0 counts the long values too, and would refuse every update of a row that is larger. */
+/* One key takes the row. */
 static void check_size(const Version *version, HeapTuple tuple) {
     Size inside = tuple->t_len + (version->count > 0 ? version->count * sizeof(LongValue) + sizeof(uint16) : 0);
-    Size whole = tuple->t_len;
-    for (int i = 0; i < version->count; i++) whole = whole + version->apart[i].bytes - TOAST_POINTER_SIZE;
-    Size most = VALUE_BYTES_MAX - sizeof(RowHead);
-    if (whole > most && !has_chunks())
-        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-                errmsg("a row of %zu bytes is over OuroDB's limit of %d MiB", whole, VALUE_BYTES_MAX >> 20),
-                errhint("Values of up to 1 GB fit once `ouro upgrade` has finished."));
-    if (inside > most)
+    if (inside > VALUE_BYTES_MAX - sizeof(RowHead))
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
                 errmsg("a row of %zu bytes is over OuroDB's limit of %d MiB", inside, VALUE_BYTES_MAX >> 20),
                 errdetail("Values with STORAGE PLAIN stay inside their row."),
@@ -216,7 +195,7 @@ static void give_up_rest(const Version *version) {
 }
 
 Bytes long_values_store(Relation table, RowHead head, HeapTuple tuple, CommandId command, Bytes former) {
-    server_methods->before_write();
+    global_xid_before_write();
     Version version = {table, table, .former = former};
     Bytes value = value_of(&version, head, tuple, command);
     give_up_rest(&version);
@@ -278,7 +257,4 @@ void long_values_roll_back(SubTransactionId first) {
     }
 }
 
-void long_values_end(void) {
-    given_up = NIL;
-    awaits_upgrade = false;
-}
+void long_values_end(void) { given_up = NIL; }

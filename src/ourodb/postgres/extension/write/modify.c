@@ -10,8 +10,8 @@
 #include "../feed/capture.h"
 #include "../format/keys.h"
 #include "../transaction/buffer.h"
+#include "../transaction/global_xids.h"
 #include "../transaction/long_handles.h"
-#include "../transaction/server_methods.h"
 #include "../transaction/statement.h"
 #include "copying.h"
 #include "entries.h"
@@ -245,7 +245,7 @@ TM_Result modify_delete(Relation table, ItemPointer ctid, CommandId command, Sna
     TM_Result result = take(&(Attempt){table, row, command, LockTupleExclusive, waits, crosscheck}, ctid, failure);
     if (result == TM_Updated) current_statement->spared_version = row_head(row.value).version;
     if (result == TM_Ok) {
-        server_methods->before_write();
+        global_xid_before_write();
         move_away(table, as_marked(row), changes_partition ? ROW_CHANGED_PARTITION : ROW_WAS_DELETED, (Row){0},
                   command);
         if (!changes_partition) taken_rows_note_delete(table, row);

@@ -11,7 +11,6 @@
 #include "row_keys.h"
 
 #include "../base/relations.h"
-#include "../base/release.h"
 #include "../format/catalog_keys.h"
 #include "../format/weights.h"
 #include "../transaction/descriptors.h"
@@ -139,7 +138,7 @@ bool row_keys_describe(Relation table, Relation index, bool is_concurrent, const
     if (!keys->is_replaced || !keys->is_known) {
         needs_move = keys->is_replaced || !is_reindexed();
     } else if (!held_rows(index, former)) {
-        if (stays && is_exact(index, &descriptor) && raise_to_format_3()) descriptor.format = FORMAT_SECONDARY;
+        if (stays && is_exact(index, &descriptor)) descriptor.format = FORMAT_SECONDARY;
     } else if (!has_other_weights(index, former)) {
         bool is_same = has_same_row_keys(index, former, &descriptor);
         if (is_same || stays) {
