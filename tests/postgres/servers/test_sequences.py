@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import io
+import os
+import tempfile
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg2
@@ -80,6 +82,43 @@ def test_copy_numbers_its_rows_after_those_of_other_servers_and_checks_the_right
         with pytest.raises(psycopg2.Error) as caught:
             copy(session, "COPY t (n) FROM STDIN", "1\n")
         assert caught.value.pgcode == code
+
+
+def test_copy_from_the_servers_side_and_with_a_condition_numbers_its_rows(anywhere):
+    run(
+        anywhere.a,
+        """CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, n int,
+            twice int GENERATED ALWAYS AS (2 * n));
+        GRANT ALL ON t TO pg_monitor; INSERT INTO t (n) VALUES (0)""",
+    )
+    with tempfile.NamedTemporaryFile("w") as file:
+        print("7", "8", sep="\n", file=file, flush=True)
+        os.fchmod(file.fileno(), 0o644)
+        assert outcome(anywhere.b, f"COPY t (n) FROM '{file.name}'") == 2
+    # A row that the condition drops has taken its number.
+    assert outcome(anywhere.c, "COPY t (n) FROM PROGRAM 'seq 6' WHERE n % 2 = 0 AND t.id < 9") == 2
+    anywhere.a.cursor().copy_expert("COPY t (n) FROM STDIN WHERE n > 1", io.StringIO("1\n2\n"))
+    assert anywhere.everywhere("SELECT id, n FROM t ORDER BY id") == [
+        (1, 0),
+        (2, 7),
+        (3, 8),
+        (5, 2),
+        (7, 4),
+        (11, 2),
+    ]
+    refused = {
+        "FROM PROGRAM 'seq 3' WHERE twice > 0": "42P10",
+        "FROM PROGRAM 'seq 3' WHERE t IS NULL": "42P10",
+        "FROM PROGRAM 'seq 3' WHERE n": "42804",
+        "FROM PROGRAM 'seq 3' WHERE n IN (SELECT 1)": "0A000",
+        "FROM PROGRAM 'seq 3' WHERE missing = 1": "42703",
+        "FROM '/no/such/file'": "58P01",
+    }
+    assert {rest: outcome(anywhere.b, f"COPY t (n) {rest}") for rest in refused} == refused
+    run(anywhere.b, "SET ROLE pg_monitor")
+    for source in ("PROGRAM 'seq 3'", "'/no/such/file'"):
+        assert outcome(anywhere.b, f"COPY t (n) FROM {source}") == "42501"
+    assert run(anywhere.c, "INSERT INTO t (n) VALUES (3) RETURNING id") == [(12,)]
 
 
 def test_a_refused_call_takes_no_number(anywhere):

@@ -1,4 +1,4 @@
-/* Runs a COPY FROM that has to number an identity column, while all nodes serve. */
+/* Runs a COPY FROM that has to number an identity column. */
 
 #pragma once
 
