@@ -32,7 +32,7 @@ def three_servers(postgres_programs):
 
 @pytest.fixture(scope="session")
 def guarded(postgres_programs):
-    """A cluster with one server, which asks for passwords."""
+    """A cluster of one node, which asks for passwords."""
     with postgres_ring(login=True) as ring:
         yield ring
 
@@ -49,7 +49,7 @@ def moving(destination, plain_postgres, tmp_path):
 
     def make(statements, server=plain_postgres, user="postgres", encoding="UTF8", cluster=destination):
         name = server.new_database(statements, name=f"Moved{next(NUMBERS)}", encoding=encoding)
-        target = cluster.postgres_url(name) + "&load_balance_hosts=random" * (len(cluster.nodes) > 1)
+        target = cluster.postgres_url(name)
         made[name] = Moving(server.url(name, user), target, tmp_path), server, cluster
         return made[name][0]
 

@@ -6,7 +6,7 @@ from tests.postgres.moving.moves import sql
 
 from ourodb.base import limits
 from ourodb.connectors import addresses
-from ourodb.connectors.moving import large_objects, obstacles
+from ourodb.connectors.moving import large_objects
 from ourodb.connectors.moving.ledger import transaction
 from ourodb.connectors.postgresql.session import Session
 
@@ -17,7 +17,6 @@ ALL = """SELECT oid, md5(lo_get(oid)), lomowner::regrole::text, lomacl::text, ob
 def test_a_pass_writes_what_differs_in_batches_and_pieces(url, plain_url, monkeypatch):
     monkeypatch.setattr(limits, "MOVE_IN_OBJECTS_MAX", 10)
     monkeypatch.setattr(limits, "MOVE_IN_OBJECT_PIECE_BYTES", 5000)
-    monkeypatch.setattr(limits, "MOVE_IN_LARGE_OBJECTS_BYTES_MAX", 0)
     commits = []
 
     @contextmanager
@@ -44,8 +43,6 @@ def test_a_pass_writes_what_differs_in_batches_and_pieces(url, plain_url, monkey
         closing(Session(addresses.parse(plain_url))) as source,
         closing(Session(addresses.parse(url))) as target,
     ):
-        assert list(obstacles.oversized_objects(source, target)) == []
-        assert "finish the cluster's upgrade" in next(obstacles.oversized_objects(source, source))
         assert count_commits_of_pass() < 20
         assert count_commits_of_pass() == 0
         sql(

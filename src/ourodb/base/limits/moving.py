@@ -66,10 +66,6 @@ MOVE_IN_TRIAL_ROWS_MAX: Final = 1_000
 MOVE_IN_SAMPLE_ROWS_MAX: Final = 10
 """Of each other table, so that the schema's functions are called."""
 
-MOVE_IN_LARGE_OBJECTS_BYTES_MAX: Final = 128 * MIB
-MOVE_IN_LARGE_OBJECT_BYTES_MAX: Final = 24 * MIB
-"""What a cluster of 0.5.0 takes in a database, and in one transaction."""
-
 MOVE_IN_OBJECTS_MAX: Final = 1_000
 """Large objects in one query or transaction. PostgreSQL may take a lock for each."""
 

@@ -56,7 +56,9 @@ class Ends:
         self.excluded: list[str] = []
         self.renamed: dict[str, str] = {}
         self.name, self.run = name, secrets.token_hex(6)
-        self.source_address, self.target_address = source, target
+        # The move notices migrations by the xmin of the source's catalog rows, and each server of an OuroDB has its
+        # own. A run that met another server than the last one would verify all tables again.
+        self.source_address, self.target_address = _in_order(source), target
         self.source, self.target, self.server = self.new_source(), self.new_target(), _server(target)
 
     def _session(self, address: Address, settings: str, factory: type | None = None) -> Session:
@@ -82,21 +84,17 @@ class Ends:
     def new_target(self, worker: int | None = None) -> Session:
         """A session whose transaction the server ends if this run is dead or frozen.
 
-        Each worker tries another of the address's hosts first. On a cluster of 0.4.0, a batch with too many index
-        entries is to fail and shrink, which costs less than a copy of its table.
+        Each worker tries another of the address's hosts first.
         """
         settings = f"""{_SETTINGS}; SET client_connection_check_interval = '1s';
             SET idle_in_transaction_session_timeout = '1min'; SET ourodb.escalation_keys = 0;
-            SELECT set_config(name, 'on', false) FROM pg_settings WHERE name = 'ourodb.lock_joined_rows'"""
+            SET ourodb.lock_joined_rows = on"""
         address = self.target_address
         if worker is not None and "hostaddr" not in address.parameters:
             first = worker % len(self._hosts)
-            parameters = {
-                name: one for name, one in address.parameters.items() if name != "load_balance_hosts"
-            }
             hosts = ",".join(self._hosts[first:] + self._hosts[:first])
             # One name may stand for all servers.
-            address = replace(address, host=hosts, parameters=parameters) if "," in hosts else address
+            address = replace(_in_order(address), host=hosts) if "," in hosts else address
         return self._session(address, settings)
 
     @contextmanager
@@ -139,6 +137,14 @@ def connect(source: Address, target: Address, jobs: int = 0) -> Ends:
             slot_name(digest(system, database, server.value(SYSTEM_ID), target.database)),
             jobs,
         )
+
+
+def _in_order(address: Address) -> Address:
+    """The address with which libpq tries the hosts from the first on."""
+    return replace(
+        address,
+        parameters={name: one for name, one in address.parameters.items() if name != "load_balance_hosts"},
+    )
 
 
 def _server(target: Address) -> Session:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from ourodb.base import limits
 from ourodb.connectors.moving.exclusions import EXCLUDED
 from ourodb.connectors.moving.ledger import USER_SCHEMAS
 from ourodb.connectors.moving.tables import Table
@@ -14,8 +13,6 @@ from ourodb.connectors.postgresql.session import Session, identifier
 from ourodb.connectors.problems import ImportProblem
 from ourodb.cql.types.base import quote_string
 
-_PAGE_BYTES: Final = 2048
-"""Of a large object: PostgreSQL's LOBLKSIZE."""
 _OR_EXCLUDE: Final = "or leave it out with --exclude-table"
 
 
@@ -63,32 +60,6 @@ def unreadable(source: Session, tables: Sequence[Table]) -> Iterator[str]:
             f"large objects: {user} may not read {count:,} of those that {owner} owns; run in the source:"
             f" GRANT {owner} TO {identifier(user)}"
         )
-
-
-def _limits_objects(cluster: Session) -> bool:
-    """Whether the cluster would put a new large object into its catalog, as it does before the upgrade from 0.5.0."""
-    cluster.rows("BEGIN; SELECT lo_create(0)")
-    inserted = cluster.value("SELECT pg_stat_get_xact_tuples_inserted('pg_largeobject_metadata'::regclass)")
-    cluster.rows("ROLLBACK")
-    return bool(inserted)
-
-
-def oversized_objects(source: Session, cluster: Session) -> Iterator[str]:
-    """A catalog counts each object's pages in full, and one more for the object itself (``in_catalog.c``)."""
-    if not source.rows("SELECT FROM pg_largeobject_metadata LIMIT 1") or not _limits_objects(cluster):
-        return
-    [(pages, largest)] = source.rows(
-        f"""SELECT coalesce(sum(1 + (size + {_PAGE_BYTES - 1}) / {_PAGE_BYTES}), 0), coalesce(max(size), 0)
-        FROM pg_largeobject_metadata,
-            lo_open(oid, x'40000'::int) AS file, lo_lseek64(file, 0, 2) AS size, lo_close(file + 0 * sign(size)::int)"""
-    )
-    advice = "finish the cluster's upgrade from OuroDB 0.5.0, which ends that limit"
-    if pages > (most := limits.MOVE_IN_LARGE_OBJECTS_BYTES_MAX // _PAGE_BYTES):
-        yield (
-            f"large objects: they take {pages:,} pages of 2 kB, and the cluster has room for {most:,}; {advice}"
-        )
-    if largest > (most := limits.MOVE_IN_LARGE_OBJECT_BYTES_MAX):
-        yield f"large objects: one has over {most >> 20} MiB; {advice}"
 
 
 def lacking(target: Session, tables: Sequence[Table]) -> dict[Table, str]:

@@ -143,7 +143,6 @@ def rehearse(ends: Ends, display: Display, *, is_prepared: bool) -> Rehearsal:
     if found.obstacles:
         found.warnings.append("The schema and the rows are tried only once all of the source can be read")
         return found
-    found.add_obstacles(obstacles.oversized_objects(ends.source, ends.server))
     with _cleaned_scratch(ends) as scratch:
         try:
             database.create(scratch, ends.target if is_prepared else None)
@@ -209,7 +208,7 @@ def _try(
     ledger.create({})
     found.warnings += settings.left_behind(scratch.source, scratch.target)
     found.warnings += settings.assumed_time_zone(scratch.source)
-    found.warnings += transaction_ids.forecast(scratch)
+    found.warnings += transaction_ids.way_back_warnings(scratch.source)
     local = settings.local_settings(scratch.source, scratch.target)
 
     def restore(stage: schema.Stage) -> None:

@@ -253,7 +253,7 @@ def _attempt(command: Command, move: Move, report: Callable[[rehearsal.Rehearsal
         source_log.drop(ends)
         move.copy_once()
         notes = switch.check_schemas(move, "copied") + switch.check_roles(move, "copied")
-        notes += switch.decide(move, "copied")
+        switch.decide(move, "copied")
         return Outcome("copied", [*notes, "Copied. The source's later writes stay there."], move.compared())
     return _with_log(command, move)
 

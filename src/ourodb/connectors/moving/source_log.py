@@ -44,8 +44,6 @@ _FUNCTIONS: Final = (
 
 def needs(source: Session, *, needs_owners: bool = True) -> list[str]:
     """The statements that the source lacks for a log, and for a cut beside it."""
-    if source.is_one_of_many:
-        return ["-- the switch can't see the writers of other servers: run `ouro servers one` on the source"]
     tables, catalog = read_tables(source)
     others: dict[str, list[str]] = {one.name: [] for one in tables if one.needs_owner and needs_owners}
     found = [*server_needs(source, slots=2), *table_needs(source, catalog, others)]
@@ -128,12 +126,11 @@ def check_tables(ends: Ends, ledger: Ledger, tables: Sequence[Table]) -> None:
 
 
 def _describe(ends: Ends, tables: Sequence[Table]) -> dict[str, Any]:
-    """The fact ``log`` as of now. Its empty ``tables`` makes version 0.4.0 begin a log of its own."""
+    """The fact ``log`` as of now."""
     now, catalog = read_tables(ends.source)
     check_unchanged(tables, now)
     members = {(name, table): member for name, table, member, _ in _members(ends)}
     return {
-        "tables": "",
         "publications": digest(
             ends.source.rows(f"SELECT xmin::text FROM pg_publication WHERE {_ours(ends)} ORDER BY oid")
         ),

@@ -244,7 +244,6 @@ class Move:
 
     def copy_objects(self) -> objects.Objects:
         ends = self.ends
-        obstacles.require_none(obstacles.oversized_objects(ends.source, ends.target))
         return objects.copy(ends.source, ends.target, partial(self.ledger.commit, {}), ends.renamed)
 
     def prepare(self, again: Literal["none", "changed", "all"]) -> None:

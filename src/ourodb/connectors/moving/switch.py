@@ -68,7 +68,7 @@ def switch(move: Move, *, keeps_way_back: bool) -> list[str]:
                 )
             move.catch_up(running)
             _require_rest(running.changes == changes)
-            notes += decide(move, "switched")
+            decide(move, "switched")
         except SourceAway:
             # The decision may have committed.
             raise
@@ -119,9 +119,8 @@ def check_roles(move: Move, ending: Ending) -> list[str]:
     return notes
 
 
-def decide(move: Move, ending: Ending) -> list[str]:
-    """Returns notes."""
-    warnings = transaction_ids.raise_cluster(move.ends)
+def decide(move: Move, ending: Ending) -> None:
+    transaction_ids.raise_cluster(move.ends)
     try:
         with move.ledger.end(ending):
             for entry in schema.pending(move.ledger, move.entries, "last"):
@@ -131,7 +130,6 @@ def decide(move: Move, ending: Ending) -> list[str]:
             "a transaction in the cluster's database stays open (pg_stat_activity shows it); end it, and run this"
             " command again"
         ) from None
-    return [f"{one}." for one in warnings]
 
 
 def _doubtful(move: Move) -> list[Table]:

@@ -234,6 +234,9 @@ def read_marks(session: Session, tables: Iterable[Table]) -> dict[int, str]:
 
 def uncounted_until_s(session: Session) -> float:
     """The counters may lack changes from up to this time of the server. A session that has ended is in them."""
+    # If another server of an OuroDB crashes, the sums lose its latest counts, and no mark shows that.
+    if session.is_ourodb:
+        return float("inf")
     if session.connection.server_version < _EXACT_COUNTERS_SINCE or session.value(
         """SELECT NOT current_setting('track_counts')::bool
             OR EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text ~ 'track_counts')"""

@@ -14,14 +14,9 @@ from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.exclusions import EXCLUDED
 from ourodb.connectors.moving.ledger import USER_SCHEMAS
 from ourodb.connectors.postgresql.catalog import NAME
-from ourodb.connectors.postgresql.session import Session, StatementFailed
+from ourodb.connectors.postgresql.session import Session
 
 _EPOCH: Final = 1 << 32
-_UNDEFINED_FUNCTION: Final = "42883"
-_TOO_OLD: Final = (
-    "The cluster's transaction ids may be below the source's, and a server before 0.6.0 can't raise them. If the"
-    " application stores such ids, as an outbox does, upgrade the cluster before the switch"
-)
 _ASKS: Final = r"'\m(txid_current|pg_current_xact_id|pg_current_snapshot)'"
 _COLUMNS: Final = f"""FROM pg_attribute JOIN pg_class c ON c.oid = attrelid JOIN pg_namespace n ON n.oid = relnamespace
     JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum),
@@ -49,32 +44,13 @@ def _next_id(session: Session) -> int:
     return int(session.value("SELECT txid_snapshot_xmax(txid_current_snapshot())"))
 
 
-def _raise_above(ends: Ends, passed: int) -> list[str]:
-    """Returns a warning if the cluster's server is too old for this (``xid_epochs.c``)."""
-    try:
-        ends.target.rows(
-            f"""BEGIN; CREATE FUNCTION pg_temp.raise_xids(xid8) RETURNS void STRICT LANGUAGE C
-                AS 'ourodb', 'ourodb_raise_xids';
-            SELECT pg_temp.raise_xids('{passed}'); ROLLBACK"""
-        )
-    except StatementFailed as failure:
-        if failure.code != _UNDEFINED_FUNCTION:
-            raise
-        # A cluster's ids never lie in epoch 0.
-        if _next_id(ends.source) >= _EPOCH:
-            return [_TOO_OLD]
-    return []
-
-
-def raise_cluster(ends: Ends) -> list[str]:
-    """Let the cluster go on above the source's ids. The source's writers have stopped. Returns warnings."""
-    return _raise_above(ends, _next_id(ends.source))
-
-
-def forecast(ends: Ends) -> Iterator[str]:
-    """Try the raise without changing anything, and warn about the way back."""
-    yield from _raise_above(ends, 0)
-    yield from way_back_warnings(ends.source)
+def raise_cluster(ends: Ends) -> None:
+    """Let the cluster go on above the source's ids (``xid_epochs.c``). The source's writers have stopped."""
+    ends.target.rows(
+        f"""BEGIN; CREATE FUNCTION pg_temp.raise_xids(xid8) RETURNS void STRICT LANGUAGE C
+            AS 'ourodb', 'ourodb_raise_xids';
+        SELECT pg_temp.raise_xids('{_next_id(ends.source)}'); ROLLBACK"""
+    )
 
 
 def way_back_warnings(source: Session) -> Iterator[str]:

@@ -60,6 +60,9 @@ def _old_database(ends: Ends) -> Iterator[Session]:
 
 def lacks(source: Session) -> Iterator[str]:
     """Why the source can't follow the cluster."""
+    if source.is_ourodb:
+        yield "--way-back needs a subscription in the source, and OuroDB has none. To go back, move the database again"
+        return
     if source.value("SHOW is_superuser") != "on":
         yield (
             "--way-back needs a superuser of the source, who can create a subscription. Without one, going back means"

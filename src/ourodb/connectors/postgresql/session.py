@@ -174,9 +174,9 @@ class Session:
         return str(self.connection.get_parameter_status("server_encoding"))
 
     @cached_property
-    def is_one_of_many(self) -> bool:
-        """Whether the server is of an OuroDB whose nodes all serve. Each has its own counters and transaction ids."""
-        return bool(self.rows("SELECT WHERE current_setting('ourodb.all_serve', true)::bool"))
+    def is_ourodb(self) -> bool:
+        """Whether the server is one of an OuroDB cluster's. Each has its own counters and local transaction ids."""
+        return bool(self.rows("SELECT WHERE current_setting('ourodb.server_number', true) IS NOT NULL"))
 
     @property
     def charset(self) -> Charset:

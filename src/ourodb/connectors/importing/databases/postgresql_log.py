@@ -122,7 +122,7 @@ class PostgresqlLog:
             )
             # A commit may lie before that position and not be visible yet, so the copy would miss it too.
             xid, end_s = session.value("SELECT txid_current()"), time.monotonic() + wait_s
-            while not session.is_one_of_many and session.value(
+            while not session.is_ourodb and session.value(
                 f"SELECT txid_snapshot_xmin(txid_current_snapshot()) <= {xid}"
             ):
                 if time.monotonic() > end_s:
@@ -358,7 +358,7 @@ class _Decoder:
 
         The log has only the low 32 bits of its id, so the query takes the nearest id that ends in them.
         """
-        while self._visible_xid != self.xid and not self._session.is_one_of_many:
+        while self._visible_xid != self.xid and not self._session.is_ourodb:
             if self._session.value(
                 f"""SELECT txid_visible_in_snapshot(
                     txid_snapshot_xmax(now) + ({self.xid} - txid_snapshot_xmax(now))::bit(32)::int, now)
