@@ -1,4 +1,4 @@
-"""Run other projects' tests on three nodes beside a plain PostgreSQL 18; fail on a crash or too many differences."""
+"""Run other projects' tests on three nodes beside a plain PostgreSQL 18; fail on a crash or an unknown difference."""
 
 from __future__ import annotations
 
@@ -45,7 +45,6 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "--tiny", action="store_true", help="tiny inner bounds, and short tables for regression"
     )
-    parser.add_argument("--all-serve", action="store_true", help="each connection goes to any node's server")
     parser.add_argument("--parallel", action="store_true", help="force parallel plans on OuroDB")
     given = parser.parse_args()
     if (given.tiny or given.parallel) and given.url:
@@ -59,14 +58,12 @@ def arguments() -> argparse.Namespace:
 
 def holds(name: str, given: argparse.Namespace) -> bool:
     suite = short_regression if given.tiny and name == "regression" else SUITES[name]
-    marks = "-sanitizers" * given.sanitizers + "-tiny" * given.tiny + "-all" * given.all_serve
+    marks = "-sanitizers" * given.sanitizers + "-tiny" * given.tiny
     folder = REPORTS / (name + marks + "-parallel" * given.parallel)
     folder.mkdir(parents=True, exist_ok=True)
     plain = suite.baseline(given.only)
     print(f"{name} on OuroDB", flush=True)
-    nodes = own_nodes(
-        given.range_mb, folder, is_tiny=given.tiny, all_serve=given.all_serve, is_parallel=given.parallel
-    )
+    nodes = own_nodes(given.range_mb, folder, is_tiny=given.tiny, is_parallel=given.parallel)
     with nullcontext(Server(given.url)) if given.url else nodes as server:
         ours = suite.run(server, given.only)
         (folder / "outcomes.json").write_text(json.dumps(ours, indent=0))

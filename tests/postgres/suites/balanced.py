@@ -20,10 +20,9 @@ LOGS = Path("reports", "suites", "balanced")
 def main() -> None:
     parser = argparse.ArgumentParser("python -m tests.postgres.suites.balanced", description=__doc__)
     parser.add_argument("scripts", nargs="+", type=Path, help="in Python")
-    parser.add_argument("--one-server", action="store_true", help="shows what fails there too")
     given = parser.parse_args()
     LOGS.mkdir(parents=True, exist_ok=True)
-    nodes = own_nodes(None, LOGS, is_tiny=False, all_serve=not given.one_server)
+    nodes = own_nodes(None, LOGS, is_tiny=False)
     with nodes as server, balancer(server.addresses()) as port:
         for script in given.scripts:
             began, url = time.monotonic(), f"postgresql://postgres@127.0.0.1:{port}/postgres"

@@ -21,7 +21,7 @@ SERIALIZABLE = re.compile(r"^(?!#).*serializable", re.MULTILINE | re.IGNORECASE)
 RESULT = re.compile(r"^(-[-+]*\n)(.*?)(?=^\(\d+ rows?\)$)", re.MULTILINE | re.DOTALL)
 """The line below a result's head, and its rows."""
 DIFFERING = {
-    "deadlock-parallel": "takes advisory locks in parallel workers, which are refused while all nodes serve",
+    "deadlock-parallel": "takes advisory locks in parallel workers, which are refused",
     "drop-index-concurrently-1": "prints a plan",
     "eval-plan-qual": "changes a locked row's primary key, and prints ctids",
     "eval-plan-qual-trigger": "changes a locked row's primary key, and shows the order of a scan",
@@ -58,7 +58,7 @@ def without_row_order(printed: str) -> str:
 
 
 def run_tester(server: Server, spec: Path) -> str:
-    """Run a spec under the stock isolationtester. While all nodes serve, each of its sessions gets the next server."""
+    """Run a spec under the stock isolationtester. Each of its sessions gets the next server."""
     libraries = Path(call(PROGRAMS / "pg_config", "--pkglibdir").strip())
     command = [libraries / "pgxs/src/test/isolation/isolationtester", f"dbname={DATABASE}"]
     variables = STYLES | {"PGAPPNAME": f"isolation/{spec.stem}", "PG_TEST_TIMEOUT_DEFAULT": str(STEP_S)}
@@ -86,6 +86,4 @@ def baseline(only: Sequence[str]) -> Outcomes:
 
 
 def judge(plain: Outcomes, ours: Outcomes) -> Verdict:
-    wanted = [name for name, outcome in plain.items() if outcome == PASSED]
-    needed = [name for name in wanted if name not in DIFFERING or ours.get(name) == PASSED]
-    return judge_tests(plain, ours, len(needed) / max(len(wanted), 1))
+    return judge_tests(plain, ours, DIFFERING)

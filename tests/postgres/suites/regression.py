@@ -6,6 +6,7 @@ import difflib
 import itertools
 import re
 import tempfile
+import tomllib
 from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -17,7 +18,8 @@ from tests.postgres.suites.verdicts import Outcomes, Verdict
 
 from ourodb.postgres.collations import FREE_OIDS
 
-SHARE_MIN = 0.99
+DIFFERING = tomllib.loads(Path(__file__).with_name("regression.toml").read_text())
+"""By script, the lines of the statements that differ, and why. All others must give PostgreSQL's answer."""
 SCRIPT_S = 900
 LINES_SHOWN_MAX = 24
 NOT_RUN = {
@@ -103,7 +105,7 @@ def described(name: str, statement: Statement) -> str:
 
 def judge(plain: Outcomes, ours: Outcomes, files: Callable[[], Path] = originals) -> Verdict:
     """The report also has the rows that differ in order despite an ORDER BY; only ties may cause that."""
-    counts, differences = Counter(), []
+    counts, differences, unknown = Counter(), [], []
     for name, transcript in plain.items():
         script = _script(files(), name).read_bytes().decode(errors="replace")
         for statement in compare(script, transcript, ours[name]):
@@ -111,11 +113,12 @@ def judge(plain: Outcomes, ours: Outcomes, files: Callable[[], Path] = originals
             is_unordered = statement.kind == ORDER and "order by" not in statement.text.lower()
             if statement.kind not in (SAME, PLAN) and not is_unordered:
                 differences.append(described(name, statement))
+            known = [line for lines in DIFFERING.get(name, {}).values() for line in lines]
+            if statement.kind not in (SAME, PLAN, ORDER) and statement.line not in known:
+                unknown.append(f"{name}:{statement.line}")
     summary = f"statements of {len(plain)} scripts are the same but for plan and row order: {_listed(counts)}"
     summary += "".join(f"\nNot run: {name}, which {reason}" for name, reason in NOT_RUN.items())
-    return Verdict(
-        counts[SAME] + counts[PLAN] + counts[ORDER], counts.total(), SHARE_MIN, summary, differences
-    )
+    return Verdict(counts[SAME] + counts[PLAN] + counts[ORDER], counts.total(), summary, differences, unknown)
 
 
 def _listed(counts: Counter[str]) -> str:

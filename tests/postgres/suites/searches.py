@@ -84,7 +84,7 @@ def _is_alike(statement: Statement) -> bool:
 
 
 def judge(plain: Outcomes, ours: Outcomes) -> Verdict:
-    scripts, counts, differences = dict(_scripts(())), Counter(), []
+    scripts, counts, differences, unknown = dict(_scripts(())), Counter(), [], []
     for name, transcript in plain.items():
         for statement in compare(scripts[name].read_text(), transcript, ours[name]):
             if _is_alike(statement):
@@ -95,8 +95,10 @@ def judge(plain: Outcomes, ours: Outcomes) -> Verdict:
                 for (script, part), why in EXPLAINED.items()
                 if name.startswith(script) and part in statement.text
             )
-            counts[next(reasons, OTHER)] += 1
+            reason = next(reasons, OTHER)
+            counts[reason] += 1
+            unknown += [f"{name}:{statement.line}"] * (reason == OTHER)
             differences.append(regression.described(name, statement))
     summary = f"statements of {len(plain)} scripts give the same rows, or differ for a known reason:"
     summary += "".join(f"\n{count:7,} {kind}" for kind, count in counts.most_common())
-    return Verdict(counts.total() - counts[OTHER], counts.total(), 1, summary, differences)
+    return Verdict(counts.total() - counts[OTHER], counts.total(), summary, differences, unknown)

@@ -195,4 +195,4 @@ def baseline(only: Sequence[str]) -> Outcomes:
 
 
 def judge(plain: Outcomes, ours: Outcomes) -> Verdict:
-    return judge_tests(plain, ours, 1)
+    return judge_tests(plain, ours, ())

@@ -45,7 +45,7 @@ class Server:
     """A superuser's access to a server.
 
     Attributes:
-        urls: one for each server, while all nodes serve; else only ``url``.
+        urls: one for each server.
         is_parallel: its settings force parallel plans.
         faults: crashes, and whatever else fails a run beside its figures.
     """
@@ -194,23 +194,19 @@ def on_plain(
 
 @contextmanager
 def own_nodes(
-    range_mb: int | None, logs: Path, *, is_tiny: bool, all_serve: bool = False, is_parallel: bool = False
+    range_mb: int | None, logs: Path, *, is_tiny: bool, is_parallel: bool = False
 ) -> Iterator[Server]:
     """At the end the nodes' logs are copied to a folder, and searched for crashes. Tiny bounds get one node.
 
-    While all serve, each connection goes to any of them, and all must dump the same schemas in the end.
+    Each connection goes to any of them, and all must dump the same schemas in the end.
     """
     options = [f"--range-mb={range_mb}"] if range_mb else []
     if is_parallel:
         options.append("--postgres-settings=" + " ".join(f"{name}={value}" for name, value in FORCED.items()))
     with tiny_cluster(1, options) if is_tiny else cluster(nodes=3, postgres=True, options=options) as ring:
         try:
-            if all_serve:
-                ring.let_all_serve()
-            urls = [ring.postgres_url(node=node.number) for node in ring.nodes if all_serve]
-            server = Server(
-                ring.postgres_url() + "&load_balance_hosts=random" * all_serve, urls, is_parallel=is_parallel
-            )
+            urls = [ring.postgres_url(node=node.number) for node in ring.nodes]
+            server = Server(ring.postgres_url(), urls, is_parallel=is_parallel)
             yield server
             for (name,) in server.execute("SELECT datname FROM pg_database WHERE datallowconn"):
                 server.compare_schemas(name)

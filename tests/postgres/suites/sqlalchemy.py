@@ -13,7 +13,8 @@ from tests.postgres.packages import python_source
 from tests.postgres.suites.servers import Server, on_plain
 from tests.postgres.suites.verdicts import Outcomes, Verdict, chosen, judge_tests
 
-SHARE_MIN = 0.99
+DIFFERING: dict[str, str] = {}
+"""The tests that meet a difference which the manual lists. All others must pass."""
 RUN_S = 3_600
 SUITE = "test/dialect/test_suite.py"
 DATABASE = "sqlalchemy"
@@ -49,4 +50,4 @@ def baseline(only: Sequence[str]) -> Outcomes:
 
 
 def judge(plain: Outcomes, ours: Outcomes) -> Verdict:
-    return judge_tests(plain, ours, SHARE_MIN)
+    return judge_tests(plain, ours, DIFFERING)

@@ -57,9 +57,11 @@ def test_bodies_of_functions_and_rows_of_copy_are_no_statements():
 
 def test_only_what_postgresql_passes_counts_and_a_missing_test_fails():
     plain = {"a": PASSED, "b": PASSED, "c": PASSED, "d": "failed"}
-    verdict = judge_tests(plain, {"a": PASSED, "b": "skipped", "d": PASSED}, 0.5)
+    verdict = judge_tests(plain, {"a": PASSED, "b": "skipped", "d": PASSED}, ["b"])
     assert (verdict.good, verdict.total, verdict.holds) == (1, 3, False)
-    assert not judge_tests({}, {}, 0.5).holds
+    assert verdict.unknown == ["c"]
+    assert judge_tests(plain, {"a": PASSED}, ["b", "c"]).holds
+    assert not judge_tests({}, {}, []).holds
 
 
 def test_a_name_chooses_whole_parts():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 Outcomes = dict[str, str]
@@ -13,19 +13,21 @@ PASSED = ""
 
 @dataclass(frozen=True)
 class Verdict:
+    """``unknown`` names the differences that the suite's list lacks. Each of them fails the suite."""
+
     good: int
     total: int
-    share_min: float
     summary: str
     differences: list[str]
+    unknown: list[str]
 
     @property
     def holds(self) -> bool:
-        return self.total > 0 and self.good / self.total >= self.share_min
+        return self.total > 0 and not self.unknown
 
     def __str__(self) -> str:
-        share = self.good / max(self.total, 1)
-        return f"{self.good:,} of {self.total:,} ({share:.2%}, needs {self.share_min:.2%}) {self.summary}"
+        head = f"{self.good:,} of {self.total:,} ({self.good / max(self.total, 1):.2%}) {self.summary}"
+        return "\n".join([head, *(f"Not a known difference: {name}" for name in self.unknown)])
 
 
 def chosen(outcomes: Outcomes, only: Sequence[str]) -> Outcomes:
@@ -34,7 +36,7 @@ def chosen(outcomes: Outcomes, only: Sequence[str]) -> Outcomes:
     return {name: outcome for name, outcome in outcomes.items() if wanted.match(name)}
 
 
-def judge_tests(plain: Outcomes, ours: Outcomes, share_min: float) -> Verdict:
+def judge_tests(plain: Outcomes, ours: Outcomes, known: Collection[str]) -> Verdict:
     """A test that PostgreSQL passes counts against OuroDB also if it was skipped, or never ran."""
     wanted = [name for name, outcome in plain.items() if outcome == PASSED]
     failed = [name for name in wanted if ours.get(name) != PASSED]
@@ -42,7 +44,7 @@ def judge_tests(plain: Outcomes, ours: Outcomes, share_min: float) -> Verdict:
     return Verdict(
         len(wanted) - len(failed),
         len(wanted),
-        share_min,
         f"tests pass that PostgreSQL passes; it skips or fails {len(plain) - len(wanted):,} more",
         [f"=== {name}\n{ours.get(name, 'not run')}" for name in of_fixtures + failed],
+        [name for name in of_fixtures + failed if name not in known],
     )
