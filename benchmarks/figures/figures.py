@@ -49,10 +49,10 @@ class Part(NamedTuple):
 
 
 PARTS: Final = {
-    "costs": Part("sql_costs --all-serve --json", "--scale 0.02 --only point,tpcc,delete-many"),
+    "costs": Part("sql_costs --json", "--scale 0.02 --only point,tpcc,delete-many"),
     "bulk": Part("bulk --rows 500000", "--rows 2000"),
     "failure": Part("restarts --pauses --scale 6", "--scale 1"),
-    "stale": Part("sql_costs --all-serve --json --only point,stale-point", "--scale 0.02"),
+    "stale": Part("sql_costs --json --only point,stale-point", "--scale 0.02"),
     "log": Part("change_log", "--scale 0.05 --pairs 1 --kills 1"),
     "standby": Part("standby", "--seconds 3 --rows 2000"),
     "cql": Part("versus a c --rows 200000 --seconds 5", "--rows 2000 --seconds 1 --runs 2 --warm-up 1"),

@@ -64,7 +64,7 @@ def main(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--rows", type=int, default=1_000_000, help="that each statement writes")
     rows = parser.parse_args().rows
     run = Run([], 1.0, node_mib=1024, buffers_mib=256)
-    with plain_side(run) as plain, our_side(run, all_serve=True) as nodes:
+    with plain_side(run) as plain, our_side(run) as nodes:
         for side in (plain, nodes):
             with connected(side, "public") as session:
                 session.ask(TABLE)

@@ -185,7 +185,7 @@ def main(parser: argparse.ArgumentParser) -> None:
     say("starting three nodes")
     with (
         tempfile.TemporaryDirectory(prefix="ouro-change-log-") as target,
-        production_ring("--memory-mb=1024", settings, postgres_servers="all") as ring,
+        production_ring("--memory-mb=1024", settings) as ring,
     ):
         say("filling the tables")
         cluster = Cluster(ring, target, given.scale)

@@ -230,7 +230,6 @@ def latency_ms(operation: Callable[[Connection], None], connection: Connection) 
 def measure_operations(changes: int) -> list[str]:
     """Print the table, and return what has missed its target."""
     with production_ring(f"--range-mb={RANGE_MB}") as ring:
-        ring.let_all_serve()
         with connected(ring) as connections:
             connections[0].execute(SCHEMA)
             spaces = [space for (space,) in connections[0].execute(SPACES)]
@@ -326,7 +325,6 @@ def measure_purge() -> list[str]:
         patch("ourodb.testing.process.child_command", partial(child_command, entry=overdue.ENTRY)),
         production_ring() as ring,
     ):
-        ring.let_all_serve()
         ouro(ring.nodes[0], "storage", "--history", f"{HISTORY_S}s")
         rows = len(ring.nodes) * DELETING_CLIENTS * CLIENT_ROWS
         ring.psql(

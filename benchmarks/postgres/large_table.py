@@ -321,7 +321,6 @@ def main(parser: argparse.ArgumentParser) -> str | None:
         kept_logs(ring, Path("reports/large_table")),
         Postgres(programs=find_programs(), shared_buffers="256MB", maintenance_work_mem="256MB") as server,
     ):
-        ring.let_all_serve()
         trial = Trial(ring, server.url(server.new_database(name=DATABASE)), options.rows, options.rate)
         try:
             trial.run()

@@ -89,7 +89,7 @@ def cost_ms(side: Side, statement: str, content: bytes, turn: int) -> float:
 
 def measure_costs(run: Run) -> None:
     content = noise(COST_BYTES)
-    with plain_side(run) as plain, our_side(run, all_serve=True) as nodes:
+    with plain_side(run) as plain, our_side(run) as nodes:
         for side in (plain, nodes):
             ask(side.urls[0], TABLE)
         rest([plain.meter, nodes.meter], REST_S)
@@ -228,7 +228,6 @@ def measure_huge(size: int) -> None:
         tempfile.TemporaryDirectory() as backup,
         ThreadPoolExecutor(1) as pool,
     ):
-        ring.let_all_serve()
         scene, subscriber = Scene(ring), plain.url(plain.new_database(TABLE))
         ring.psql(TABLE, "CREATE PUBLICATION p FOR TABLE files")
         ring.psql("CREATE TABLE counter (id int PRIMARY KEY, n int); INSERT INTO counter VALUES (1, 0)")

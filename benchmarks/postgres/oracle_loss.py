@@ -81,7 +81,7 @@ def main(parser: argparse.ArgumentParser) -> None:
     given = parser.parse_args()
     load, count = shop(given.scale), CLIENTS_EACH * given.machines
     run = Run([load], given.scale, node_mib=1024, buffers_mib=256)
-    with our_side(run, given.machines, all_serve=True) as nodes, ThreadPoolExecutor(count) as threads:
+    with our_side(run, given.machines) as nodes, ThreadPoolExecutor(count) as threads:
         tables.fill(nodes, load.schema)
         nodes.halve_ranges()
         tables.read_through(nodes, load.schema)

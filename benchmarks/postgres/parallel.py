@@ -96,7 +96,6 @@ def main(parser: argparse.ArgumentParser) -> str | None:
     if options.rows < ORDERS_OF_CUSTOMER or options.workers < 1:
         parser.error(f"a run needs at least {ORDERS_OF_CUSTOMER} rows and one worker")
     with production_ring() as ring:
-        ring.let_all_serve()
         meter = Meter([node.pid for node in ring.nodes])
         with psycopg.connect(ring.postgres_url(node=0), autocommit=True, prepare_threshold=None) as session:
             customers = options.rows // ORDERS_OF_CUSTOMER

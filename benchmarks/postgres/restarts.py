@@ -280,7 +280,6 @@ def main(parser: argparse.ArgumentParser) -> None:
     )
     arguments = parser.parse_args()
     with production_ring("--memory-mb=1024", nodes=NODES, racks=ZONES) as ring, kept_logs(ring):
-        ring.let_all_serve()
         nodes = Nodes(find_programs(), ring)
         fill(ring, nodes, arguments.scale)
         clients = Clients(ring, nodes.urls)

@@ -140,7 +140,7 @@ def rows(run: Run, arguments: argparse.Namespace) -> Iterator[dict[str, object]]
             plain = costs_of(side, load, share, arguments)
         yield row_of(load, side.name, plain, plain)
         for count in arguments.machines:
-            with our_side(run, count, all_serve=True) as nodes:
+            with our_side(run, count) as nodes:
                 costs = costs_of(nodes, load, share, arguments)
             yield row_of(load, count, costs, plain)
 

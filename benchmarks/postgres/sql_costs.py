@@ -1,7 +1,7 @@
 """The SQL of ordinary applications on three nodes, beside a plain PostgreSQL 18 with two standbys.
 
     PYTHONPATH=build/compiled python -m benchmarks sql_costs --targets
-    PYTHONPATH=build/compiled python -m benchmarks sql_costs --all-serve --only tpcc,page --json
+    PYTHONPATH=build/compiled python -m benchmarks sql_costs --only tpcc,page --json
 
 A commit is on two disks on either side. Autovacuum, JIT and parallel plans are off. The servers are filled and
 restarted, and then read all tables but those of the cold loads. A load has three rounds with one client, and a short
@@ -43,7 +43,7 @@ COMPACTIONS_S_MAX: Final = 300.0
 FIRST_REST_S: Final = 4.5
 
 
-def results_of(run: Run, all_serve: bool) -> Iterator[Result]:
+def results_of(run: Run) -> Iterator[Result]:
     began = time.monotonic()
 
     def progress(text: str) -> None:
@@ -51,7 +51,7 @@ def results_of(run: Run, all_serve: bool) -> Iterator[Result]:
 
     schemas = list(dict.fromkeys(load.schema for load in run.loads))
     progress("starting the servers")
-    with plain_side(run) as plain, our_side(run, all_serve=all_serve) as ours:
+    with plain_side(run) as plain, our_side(run) as ours:
         sides = plain, ours
         for side in sides:
             for schema in schemas:
@@ -73,7 +73,6 @@ def results_of(run: Run, all_serve: bool) -> Iterator[Result]:
 
 def with_options(parser: argparse.ArgumentParser) -> argparse.ArgumentParser:
     add = parser.add_argument
-    add("--all-serve", action="store_true", help="deal the clients out to a server on each node")
     add("--only", metavar="NAME,NAME", help="these loads alone")
     add("--scale", type=float, default=1.0, help="share of the rows and operations, for a trial")
     add("--json", action="store_true", help="an object a line, instead of the table")
@@ -105,7 +104,7 @@ def main(parser: argparse.ArgumentParser) -> int | str:
     except BenchError as advice:
         print(f"sql_costs: {advice}", file=sys.stderr)
     results: list[Result] = []
-    for result in results_of(run, arguments.all_serve):
+    for result in results_of(run):
         if not results and not arguments.json:
             print(report.HEADING)
         print(json.dumps(asdict(result)) if arguments.json else report.line(result))

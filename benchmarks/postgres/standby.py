@@ -190,7 +190,7 @@ class Regions:
 def _ring_behind(link: Link) -> Iterator[Ring]:
     with ExitStack() as stack:
         with patch.dict(os.environ, link.variables):
-            ring = stack.enter_context(production_ring("--memory-mb=1024", postgres_servers="all"))
+            ring = stack.enter_context(production_ring("--memory-mb=1024"))
         yield ring
 
 

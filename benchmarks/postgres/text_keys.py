@@ -133,7 +133,7 @@ def main(parser: argparse.ArgumentParser) -> str | None:
     tables = [Table(*each) for each in itertools.product(("new", "split"), given.keys, COLLATIONS)]
     costs: dict[tuple[Table, Load], list[Cost]] = defaultdict(list)
     with (
-        our_side(Run([], 1.0, node_mib=1024, buffers_mib=128), all_serve=True) as nodes,
+        our_side(Run([], 1.0, node_mib=1024, buffers_mib=128)) as nodes,
         ExitStack() as stack,
     ):
         sessions = [stack.enter_context(closing(psycopg.connect(url, autocommit=True))) for url in nodes.urls]

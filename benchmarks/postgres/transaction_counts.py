@@ -1,4 +1,4 @@
-"""What a transaction costs on real nodes that all serve, in counts, and how evenly the balancer spreads that work.
+"""What a transaction costs on real nodes, in counts, and how evenly the balancer spreads that work.
 
     PYTHONPATH=build/compiled python -m benchmarks transaction_counts
     PYTHONPATH=build/compiled python -m benchmarks transaction_counts --only spread --settle 120
@@ -182,7 +182,6 @@ def main(parser: argparse.ArgumentParser) -> None:
     layout = {"dcs": given.machines} if given.delay_ms else {"racks": 3}
     options = "--memory-mb=512", f"--delay-ms={given.delay_ms}"
     with production_ring(*options, nodes=given.machines, **layout) as ring:
-        ring.let_all_serve()
         side, is_first = Nodes(find_programs(), ring), True
         for name, workload in workloads(given.machines).items():
             if name not in (given.only or [name]):

@@ -55,9 +55,7 @@ class Site:
     def __init__(self, stack: ExitStack) -> None:
         self._stack = stack
         options = [f"--postgres-bin={shared_programs()}", f"--postgres-settings={SETTINGS}"]
-        self.ring = ring = stack.enter_context(
-            closing(Ring(3, tls=True, postgres_servers="all", options=options))
-        )
+        self.ring = ring = stack.enter_context(closing(Ring(3, tls=True, postgres=True, options=options)))
         # PostgreSQL's user can't reach pytest's folders.
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ouro-")))
         self.folder.chmod(0o755)

@@ -121,7 +121,6 @@ def test_a_new_cluster_replaces_a_lost_one(postgres_programs, tmp_path):
     five = "{'class': 'NetworkTopologyStrategy', 'datacenter1': 5}"
     with postgres_ring() as old:
         old.session.execute(f"{alter} replication = {five} AND history_seconds = 600")
-        old.let_all_serve()
         old.psql("CREATE TABLE notes AS SELECT 1 id, 'old' body")
         answer(ouro_here("backup", target.address, *home(old), "--every=1h", "--keep=7d", "--json"))
         first = until(target.newest).name

@@ -1,4 +1,4 @@
-"""PostgreSQL changes its node in order. If this fails, a planned stop leaves clients unsure of their commits."""
+"""PostgreSQL's servers stop in order. If this fails, a planned stop leaves clients unsure of their commits."""
 
 from __future__ import annotations
 
@@ -30,12 +30,6 @@ def candidates(node: RingNode) -> dict[str, Any]:
     return {one["address"].partition(":")[0]: one for one in node.status()["postgres"]["candidates"]}
 
 
-def wait_for_standbys(ring: Ring) -> RingNode:
-    serving = ring.wait_for_postgres()
-    until(lambda: sum(one["state"] == "standby" for one in candidates(serving).values()) == 2)
-    return serving
-
-
 @pytest.fixture
 def psql(postgres_programs: Path) -> Iterator[Callable[..., subprocess.Popen[str]]]:
     """Start psql, which shows the error that ends a connection; psycopg2 drops it."""
@@ -56,14 +50,14 @@ def psql(postgres_programs: Path) -> Iterator[Callable[..., subprocess.Popen[str
 
 
 @contextmanager
-def writers(ring: Ring, psql: Any) -> Iterator[None]:
+def writers(ring: Ring, psql: Any, node: RingNode) -> Iterator[None]:
     """Clients commit until their server ends. Exactly the acknowledged rows must then be there."""
     ring.psql("DROP TABLE IF EXISTS t; CREATE TABLE t (id serial PRIMARY KEY, pid int)")
     script = ring.folder / "writer.sql"
     script.write_text(
         "INSERT INTO t (pid) SELECT pg_backend_pid() FROM pg_sleep(0.02) RETURNING id;\n" * 10_000
     )
-    clients = [psql(ring.postgres_url(), f"--file={script}") for _ in range(4)]
+    clients = [psql(ring.postgres_url(node=node.number), f"--file={script}") for _ in range(4)]
     until(lambda: ring.psql("SELECT count(DISTINCT pid) FROM t") == "4")
     yield
     written = []
@@ -78,26 +72,25 @@ def writers(ring: Ring, psql: Any) -> Iterator[None]:
 def test_each_planned_end_answers_all_commits(psql) -> None:
     with postgres_ring(nodes=3) as ring:
         first, second, third = ring.nodes
-        assert wait_for_standbys(ring) is first
-        successor = candidates(first)[third.address]["id"]
-        with writers(ring, psql):
-            assert json.loads(ouro(second, "handover", successor, "--json").stdout)["node"] == successor
+        number = candidates(first)[third.address]["id"]
+        with writers(ring, psql, third):
+            assert json.loads(ouro(second, "handover", number, "--json").stdout)["node"] == number
         for _ in range(3):
-            assert wait_for_standbys(ring) is third
+            ring.wait_for_postgres()
             os.kill(pid := third.postgres_pid, signal.SIGKILL)
             until(lambda: third.postgres_pid != pid)
-        assert wait_for_standbys(ring) is first
-        until(lambda: f"crashed 3 times on node {successor}" in str(second.status()["attention"]))
-        with writers(ring, psql):
+        until(lambda: f"crashed 3 times on node {number}" in str(second.status()["attention"]))
+        ring.wait_for_postgres()
+        with writers(ring, psql, first):
             with ThreadPoolExecutor(3) as pool:
                 list(pool.map(RingNode.stop, ring.nodes))
             ring.make_whole()
 
 
-def test_a_lone_node_restarts_its_server_but_never_gives_it_away(postgres_node: Ring) -> None:
+def test_a_lone_node_restarts_its_server_only_by_its_number(postgres_node: Ring) -> None:
     node = postgres_node.wait_for_postgres()
     before = node.postgres_pid
-    assert "no other node can take over" in ouro(node, "handover").stderr
+    assert "nothing to hand over" in ouro(node, "handover").stderr
     assert "no node 0" in ouro(node, "handover", 0).stderr
     assert node.postgres_pid == before
     assert ouro(node, "handover", 1).stdout == "PostgreSQL serves on node 1\n"
@@ -115,14 +108,15 @@ def test_a_node_that_could_not_start_its_server_tries_again_on_request(postgres_
         with socket.create_server((node.address, ring.postgres_port)):
             node.resume()
             until(lambda: node.status()["postgres"]["failed_starts"])
-            until(lambda: node.status("/handover")["node"] is None)
+            until(lambda: node.status("/servers")["missing"])
         assert ouro(node, "handover", 1).stdout == "PostgreSQL serves on node 1\n"
 
 
 def test_a_commit_without_an_outcome_says_why_its_server_has_ended(
     postgres_cluster: Ring, cluster_url, psql
 ) -> None:
-    serving, client = postgres_cluster.wait_for_postgres(), psql(cluster_url, "-vVERBOSITY=verbose")
+    serving = postgres_cluster.nodes[0]
+    client = psql(f"{cluster_url}&load_balance_hosts=disable", "-vVERBOSITY=verbose")
     print(
         "CREATE TABLE t (n int); BEGIN; INSERT INTO t VALUES (1) RETURNING n;", file=client.stdin, flush=True
     )

@@ -79,11 +79,10 @@ def test_one_command_leads_from_a_ring_to_psql(run: Run) -> None:
     assert run(f"{far} --password hers -U ann template1 {who}") == "scram-sha-256:ann|template1|t\n"
 
 
-def test_an_upgrade_is_neither_begun_nor_waited_for(run: Run, tmp_path: Path) -> None:
+def test_an_upgrade_is_not_begun_unasked(run: Run, tmp_path: Path) -> None:
     run(f"PYTHONPATH={sources(tmp_path / 'released', RELEASE_3)} python -m ourodb.cli up --nodes 1")
     assert "a restart would upgrade" in run("ouro up --postgres", 2)
-    assert "ouro upgrade --finish" in run("ouro down; ouro up --postgres -- --upgrade hold", 1)
-    assert run("ouro upgrade --finish >/dev/null 2>&1; ouro psql -Atc 'SELECT 7'") == "7\n"
+    assert run("(ouro down; ouro up --postgres) >/dev/null 2>&1; ouro psql -Atc 'SELECT 7'") == "7\n"
 
 
 def test_psql_gets_its_files_from_a_python_of_conda_forge(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,6 +1,6 @@
 """ALTER SYSTEM, the rules for logins, and the node's own settings and password.
 
-If this fails, a takeover loses a setting or lets strangers in, or one bad value keeps every server from starting.
+If this fails, a new server loses a setting or lets strangers in, or one bad value keeps every server from starting.
 """
 
 from __future__ import annotations
@@ -291,9 +291,9 @@ def test_a_replaced_password_returns_only_when_all_nodes_have_it():
             assert node.stop() == 0
             node.extra_options = (f"--postgres-password={password}",)
             node.start()
-        until(lambda: "; node" in node.status()["postgres"]["text"], node.last_words, pause_s=0.2)
-        if not node.postgres_pid:
-            answer(ouro_here("handover", *home(ring), "--json"))
+        else:
+            answer(ouro_here("handover", str(node.number + 1), *home(ring), "--json"))
+        ring.wait_for_postgres()
 
     with postgres_ring(nodes=2, login=True) as ring:
         first, second = ring.nodes

@@ -177,7 +177,6 @@ class Run:
         self._create_shop(kept_s)
 
     def _create_shop(self, kept_s: int) -> None:
-        self._spared.admin("servers", {"all_serve": True})
         self._await_servers()
         self._client.insist(f'ALTER KEYSPACE "{POSTGRES_KEYSPACE}" WITH history_seconds = {kept_s}')
         with transaction(self._urls[0]) as cursor:

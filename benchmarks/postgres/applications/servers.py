@@ -74,10 +74,7 @@ class Nodes:
         return [node.pid for node in self._ring.nodes]
 
     def restart(self) -> None:
-        # The active server stops second: it still has a majority, and no other node can take over.
-        active = self._ring.wait_for_postgres()
-        first, last = (node for node in self._ring.nodes if node is not active)
-        for node in (first, active, last):
+        for node in self._ring.nodes:
             node.stop()
         self._ring.start()
         self._find_servers()
@@ -162,9 +159,7 @@ def plain_side(run: Run) -> Iterator[Plain]:
 
 
 @contextmanager
-def our_side(run: Run, nodes: int = 3, all_serve: bool = False) -> Iterator[Nodes]:
+def our_side(run: Run, nodes: int = 3) -> Iterator[Nodes]:
     settings = f"--postgres-settings={' '.join(_settings(run))}"
     with production_ring(f"--memory-mb={run.node_mib}", settings, nodes=nodes) as ring:
-        if all_serve:
-            ring.let_all_serve()
         yield Nodes(find_programs(), ring)

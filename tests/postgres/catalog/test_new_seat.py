@@ -78,7 +78,7 @@ def test_dump_and_catalogs_are_the_same(own_node, postgres_programs, connect):
         "CREATE UNIQUE INDEX ON kept (a)",
         "ANALYZE shop.orders, shop.named",
         "SELECT pg_restore_relation_stats('schemaname', 'public', 'relname', 'kept', 'reltuples', 77::real)",
-        # A takeover skips the numbers that are reserved.
+        # A new server may skip the numbers that are reserved.
         "SELECT setval(seqrelid, pg_sequence_last_value(seqrelid)) FROM pg_sequence",
         url=url,
     )
@@ -146,7 +146,7 @@ def test_concurrent_ddl_lasts_and_no_number_is_reused(own_node, connect):
     ((next_oid, next_transaction),) = rows(connect(url), numbers)
     assert next_oid > oid
     assert next_transaction > transaction
-    assert value(connect(url), f"SELECT pg_xact_status('{transaction}')") is None
+    assert value(connect(url), f"SELECT pg_xact_status('{transaction}')") == "committed"
 
 
 def test_tables_are_analyzed_and_catalogs_vacuumed_by_themselves(postgres_programs, connect):

@@ -1,4 +1,4 @@
-"""Applications compare xmin and ask for a transaction's status, also after another server has taken over."""
+"""Applications compare xmin and ask for a transaction's status, also after their server has started anew."""
 
 import struct
 from contextlib import closing
@@ -10,9 +10,9 @@ from tests.postgres.catalog.servers import new_seat, rows, run, value
 from tests.postgres.rings import postgres_ring
 
 from ourodb.client.key_client import KeyClient
-from ourodb.postgres.xids import AFTER_FORMAT_1, BLOCK, CEILING_KEY, EPOCH
+from ourodb.postgres.xids import AFTER_FORMAT_1, APART, BLOCK, CEILING_KEY, EPOCH
 
-WRITE = "UPDATE t SET v = v + 1 RETURNING xmin::text::bigint, txid_current()"
+WRITE = "UPDATE t SET v = v + 1 RETURNING xmin::text::bigint"
 
 
 def set_ceiling(connection, ceiling):
@@ -21,33 +21,30 @@ def set_ceiling(connection, ceiling):
         store.commit({CEILING_KEY: ceiling and struct.pack(">Q", ceiling)})
 
 
-def test_ids_rise_through_takeovers_and_wrap_around(postgres_programs, connect):
+def test_ids_rise_through_new_servers_and_wrap_around(postgres_programs, connect):
     with postgres_ring() as ring:
         one = connect(ring.postgres_url())
         rows(one, "CREATE TABLE t AS SELECT 0 AS v")
-        ((_, last),) = rows(one, WRITE)
+        last = value(one, "SELECT txid_current()")
         for ceiling, first in [
-            (..., BLOCK),
-            (None, AFTER_FORMAT_1),
-            (9 * EPOCH - BLOCK, EPOCH - BLOCK),
-            (..., BLOCK),
+            (..., 2 * APART + BLOCK),
+            (None, AFTER_FORMAT_1 + APART),
+            (9 * EPOCH - BLOCK - APART, EPOCH - BLOCK),
+            (..., APART),
+            (9 * EPOCH - APART, BLOCK),
         ]:
             if ceiling is not ...:
                 set_ceiling(one, ceiling)
             new_seat(ring)
             one = connect(ring.postgres_url())
-            assert value(one, f"SELECT txid_status({last})") is None
-            ((xmin, full),) = rows(one, WRITE)
-            assert first < xmin < first + 1000
+            assert value(one, f"SELECT txid_status({last})") == "committed"
+            assert first < value(one, WRITE) < first + 1000
+            full = value(one, "SELECT txid_current()")
             assert full > last
             last = full
             assert value(one, "SELECT bool_and(age(datfrozenxid) BETWEEN 0 AND 1000) FROM pg_database")
             rows(one, "VACUUM FREEZE pg_class, pg_database, pg_type")
             assert one.notices == []
-        rows(one, f"DO 'BEGIN FOR n IN 1..{BLOCK} LOOP n = txid_current() % 2; COMMIT; END LOOP; END'")
-        ((beyond, _),) = rows(one, WRITE)
-        new_seat(ring)
-        assert 2 * BLOCK < beyond < 3 * BLOCK < rows(connect(ring.postgres_url()), WRITE)[0][0]
 
 
 def test_an_error_after_the_commit_in_the_store_says_so(url, connect, postgres_programs):
@@ -70,8 +67,7 @@ def test_no_table_seems_near_a_wraparound(either_url, connect):
     assert value(one, "SELECT least(age('0'::xid), age(xmax)) FROM t") == 2**31 - 1
 
 
-@pytest.mark.parametrize("mode", ["one", "all"])
-def test_raised_ids_keep_their_order_and_last(postgres_programs, connect, tmp_path, mode):
+def test_raised_ids_keep_their_order_and_last(postgres_programs, connect, tmp_path):
     """A move raises the ids while another database's outbox has an open writer."""
 
     def raise_above(epoch):
@@ -87,7 +83,7 @@ def test_raised_ids_keep_their_order_and_last(postgres_programs, connect, tmp_pa
         return ids[-1]
 
     ids = []
-    with postgres_ring(f"--postgres-servers={mode}") as ring:
+    with postgres_ring() as ring:
         raise_above(1000)
         writer, reader = connect(ring.postgres_url()), connect(ring.postgres_url())
         early = value(writer, "BEGIN; SELECT txid_current()")
@@ -104,13 +100,9 @@ def test_raised_ids_keep_their_order_and_last(postgres_programs, connect, tmp_pa
 
         answer(ouro_here("backup", str(tmp_path), *home(ring), "--json"))
         new_seat(ring)
-        # With many servers the counter is now below the ceiling, and has to be raised all the same.
+        # The counter is now below the ceiling, and has to be raised all the same.
         raise_above(2010)
-        for command in (
-            ["restore", str(tmp_path), "--replace"],
-            ["servers", "all" if mode == "one" else "one"],
-        ):
-            answer(ouro_here(*command, *home(ring), "--json"))
-            ring.wait_for_postgres()
-            ask()
+        answer(ouro_here("restore", str(tmp_path), "--replace", *home(ring), "--json"))
+        ring.wait_for_postgres()
+        ask()
     assert ids == sorted(set(ids))

@@ -69,7 +69,9 @@ def arguments() -> argparse.Namespace:
     what.add_argument("--seeds", type=seeds, metavar="A..B", help="with both ends; or one seed")
     what.add_argument("--replay", type=Path, nargs="+", metavar="FILE", help="saved scripts")
     parser.add_argument("--tiny", action="store_true", help="make the node's inner bounds tiny")
-    parser.add_argument("--all-serve", action="store_true", help="three nodes, and each session on another")
+    parser.add_argument(
+        "--three-servers", action="store_true", help="three nodes, and each session on another"
+    )
     parser.add_argument("--spread", action="store_true", help="spread every table and index that can be")
     parser.add_argument("--parallel", action="store_true", help="force parallel plans on OuroDB")
     kind = parser.add_mutually_exclusive_group()
@@ -103,7 +105,7 @@ def arguments() -> argparse.Namespace:
 
 @contextmanager
 def nodes(given: argparse.Namespace) -> Iterator[Ring]:
-    count = 3 if given.all_serve else 1
+    count = 3 if given.three_servers else 1
     if given.plant:
         with (
             tempfile.TemporaryDirectory() as folder,
@@ -124,8 +126,6 @@ def judges(given: argparse.Namespace) -> Iterator[queue.SimpleQueue[Judge]]:
         with_locales(server, ["en_US"]) if given.keys else server as plain,
         ExitStack() as balancers,
     ):
-        if given.all_serve:
-            ring.let_all_serve()
         idle = queue.SimpleQueue()
         for _ in range(given.jobs):
             name = plain.new_database()
@@ -135,7 +135,7 @@ def judges(given: argparse.Namespace) -> Iterator[queue.SimpleQueue[Judge]]:
             for setting, value in FORCED.items() if given.parallel else ():
                 ring.psql(f"ALTER DATABASE {name} SET {setting} = {value}")
             url = ring.postgres_url(name)
-            if given.all_serve:
+            if given.three_servers:
                 urls = [ring.postgres_url(name, node=node.number) for node in ring.nodes]
                 url = balancers.enter_context(balanced_url(urls))
             idle.put(Judge(PLANTED[given.plant].url(url) if given.plant else url, plain.url(name)))
@@ -148,7 +148,9 @@ def judges(given: argparse.Namespace) -> Iterator[queue.SimpleQueue[Judge]]:
 
 def save(path: Path, steps: list[Step], finding: object, given: argparse.Namespace) -> str:
     options = f" --plant {given.plant}" if given.plant else " --tiny" * given.tiny
-    options += " --all-serve" * given.all_serve + " --spread" * given.spread + " --parallel" * given.parallel
+    options += (
+        " --three-servers" * given.three_servers + " --spread" * given.spread + " --parallel" * given.parallel
+    )
     head = textwrap.indent(f"{COMMAND}{options} --replay {path}\n{finding}\n", "-- ")
     path.write_text(head + as_text(steps))
     return head
@@ -161,7 +163,7 @@ def examine(source: int | Path, idle: queue.SimpleQueue[Judge], given: argparse.
     else:
         chosen = [each for option, each in KINDS.items() if getattr(given, option)]
         kind, generate = chosen[0] if chosen else ("", script_of)
-        kind += "-tiny" * given.tiny + "-all" * given.all_serve + "-spread" * given.spread
+        kind += "-tiny" * given.tiny + "-three" * given.three_servers + "-spread" * given.spread
         kind += "-parallel" * given.parallel
         steps = generate(source)
         path = REPORTS / f"seed-{source}{kind}.txt"

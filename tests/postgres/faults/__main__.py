@@ -18,7 +18,6 @@ parser.add_argument("--faults", type=int, default=50)
 parser.add_argument("--kinds", nargs="+", choices=FAULTS, default=FAULTS)
 parser.add_argument("--rate", type=int, default=20, help="transactions a second")
 parser.add_argument("--seed", type=int, default=1)
-parser.add_argument("--all-serve", action="store_true", help="with clients on the servers of all nodes")
 options = parser.parse_args()
 options.folder.mkdir(parents=True)
 faults = list(itertools.islice(itertools.cycle(options.kinds), options.faults))
@@ -29,18 +28,14 @@ outcome = run(
     faults,
     rate=options.rate,
     seed=options.seed,
-    all_serve=options.all_serve,
 )
 print(
     f"{len(faults)} faults, {outcome.commits} commits, {outcome.aborts} aborts, {outcome.migrations} migrations"
     f" ({outcome.migrations_met} tried twice at once), {outcome.ranges} ranges: nothing is lost, and clients were back"
     f" within {max(outcome.back_s):.1f} s"
 )
-if outcome.paused_s:
-    print(
-        f"{outcome.work}; the writes of the other machines paused for {max(outcome.paused_s):.1f} s at most"
-    )
+print(f"{outcome.work}; the writes of the other machines paused for {max(outcome.paused_s):.1f} s at most")
 if max(outcome.back_s) > BACK_S_MAX:
     sys.exit(f"clients must be back within {BACK_S_MAX} s")
-if max(outcome.paused_s, default=0) > PAUSED_S_MAX:
+if max(outcome.paused_s) > PAUSED_S_MAX:
     sys.exit(f"the other machines' writes must go on within {PAUSED_S_MAX} s")

@@ -1,4 +1,4 @@
-"""The further clients of a fault run in which all nodes serve. Each keeps its connection to one server."""
+"""The further clients of a fault run. Each keeps its connection to one server."""
 
 from __future__ import annotations
 

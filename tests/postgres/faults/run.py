@@ -36,9 +36,7 @@ FAULTS = (
     "stop-seat",
     "cut-seat",
 )
-"""``seat`` is the node that runs PostgreSQL, and ``machine`` that node with all processes of its server. While all
-nodes serve, it is any.
-"""
+"""``seat`` is a random node, ``other`` one of the rest, and ``machine`` the seat with all processes of its server."""
 OPTIONS = (f"--gossip-ms={GOSSIP_ROUND_MS}", "--durability=group", "--range-mb=1")
 SPLIT = ("accounts", "tellers", "branches", "history", "history_delta_idx")
 TIMEOUT_S = 180
@@ -48,7 +46,7 @@ BACKEND_PAUSE_S = 6
 class Outcome(NamedTuple):
     """``back_s`` has the seconds from each fault until a new client had committed.
 
-    While all nodes serve, ``paused_s`` has for each fault the longest pause in the writes of the other machines, and
+    ``paused_s`` has for each fault the longest pause in the writes of the other machines, and
     ``work`` tells what the residents have done. Both migrators have tried ``migrations_met`` of the migrations.
     """
 
@@ -62,9 +60,7 @@ class Outcome(NamedTuple):
     work: str
 
 
-def run(
-    programs: Path, folder: Path, faults: Sequence[str], *, rate: int, seed: int, all_serve: bool = False
-) -> Outcome:
+def run(programs: Path, folder: Path, faults: Sequence[str], *, rate: int, seed: int) -> Outcome:
     """Raises AssertionError if something is wrong. The folder gets the logs of clients and nodes."""
     over, random, back_s, paused_s = Event(), Random(seed), [], []
     with (
@@ -74,12 +70,12 @@ def run(
     ):
         end.callback(_keep_logs, ring, folder)
         end.callback(over.set)
-        url = ring.postgres_url() + "&load_balance_hosts=random" * all_serve
+        url = ring.postgres_url()
         ring.psql(TABLES)
         split_tables(ring)
         pgbench, migrators = Pgbench(programs, url, folder, rate, seed), [Migrator(url), Migrator(url)]
-        staying = _residents(ring) if all_serve else []
-        breaches = BREACHES | residents.BREACHES if all_serve else BREACHES
+        staying = _residents(ring)
+        breaches = BREACHES | residents.BREACHES
         is_audited = partial(audit, url, pgbench, *migrators, breaches=breaches)
         clients = [threads.submit(client.run, over) for client in (pgbench, *migrators, *staying)]
         _next_commit(pgbench)
@@ -87,15 +83,15 @@ def run(
             with suppress(RingError):
                 split_table(ring, random.choice(SPLIT))
             time.sleep(random.uniform(0, 2))
-            seat = ring.wait_for_postgres()
-            seat = random.choice(ring.nodes) if all_serve else seat
+            ring.wait_for_postgres()
+            seat = random.choice(ring.nodes)
             with strike(ring, fault, seat, random) as (struck, began):
                 back_s.append(_next_commit(pgbench) - began)
             _await_steps(staying, clients)
             spared = [one for one in staying if one.node != struck.number]
             pauses_s = [one.longest_pause_s(began, time.time()) for one in spared[:2]]
-            paused_s += [max(pauses_s)] if pauses_s else []
-            others_s = f"; the others paused for {paused_s[-1]:3.1f} s" if pauses_s else ""
+            paused_s += [max(pauses_s)]
+            others_s = f"; the others paused for {paused_s[-1]:3.1f} s"
             print(
                 f"{len(back_s):3} {fault:17} clients are back after {back_s[-1]:4.1f} s{others_s}", flush=True
             )
@@ -106,13 +102,12 @@ def run(
             eventually(is_audited, "an audit ends", TIMEOUT_S)
             if any(client.done() for client in clients):
                 break
-        if all_serve:
-            _await_delivery(ring, clients)
+        _await_delivery(ring, clients)
         over.set()
         for client in clients:
             client.result(TIMEOUT_S)
         eventually(is_audited, "an audit ends", TIMEOUT_S)
-        work = ring.psql(residents.WORK) if all_serve else ""
+        work = ring.psql(residents.WORK)
         for node in ring.nodes:
             assert not crashes_in(node), f"{node} has crashed; its log is in {folder}"
         ranges = len(ring.nodes[0].status("/ranges")["ranges"])
@@ -145,7 +140,6 @@ def _await_delivery(ring: Ring, clients: Sequence[Future[None]]) -> None:
 def _residents(ring: Ring) -> list[Resident]:
     """The first three only write."""
     ring.psql(residents.TABLES)
-    ring.let_all_serve()
     steps = [
         (residents.beat, 0.1, 3),
         (residents.work, 0.5, 3),

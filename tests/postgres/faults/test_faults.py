@@ -4,7 +4,6 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from threading import Event
 
-import pytest
 from tests.backup.commands import answer, home, ouro_here
 from tests.harness.ring import eventually
 from tests.postgres.faults.audit import audit
@@ -13,10 +12,9 @@ from tests.postgres.faults.run import TIMEOUT_S, run, split_tables
 from tests.postgres.rings import postgres_ring
 
 
-@pytest.mark.parametrize("all_serve", [False, True])
-def test_no_commit_is_lost_when_the_seat_is_killed_or_paused(postgres_programs, tmp_path, all_serve):
+def test_no_commit_is_lost_when_the_seat_is_killed_or_paused(postgres_programs, tmp_path):
     faults = ["kill-seat", "pause-seat", "kill-backend"]
-    outcome = run(postgres_programs, tmp_path, faults, rate=10, seed=1, all_serve=all_serve)
+    outcome = run(postgres_programs, tmp_path, faults, rate=10, seed=1)
     assert len(outcome.back_s) == 3
     assert outcome.commits
     assert outcome.ranges > 2

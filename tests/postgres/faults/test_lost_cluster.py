@@ -40,7 +40,7 @@ def test_a_new_cluster_has_every_commit_up_to_the_end_of_the_log(postgres_progra
     over, target = Event(), str(tmp_path / "backups")
     with (
         ThreadPoolExecutor() as threads,
-        postgres_ring("--durability=group", nodes=3, postgres_servers="all") as ring,
+        postgres_ring("--durability=group", nodes=3) as ring,
     ):
         ring.psql(TABLES, NOTES)
         split_tables(ring)
@@ -78,7 +78,7 @@ def test_a_new_cluster_has_every_commit_up_to_the_end_of_the_log(postgres_progra
     due = max(wall for wall, at_us in marks if at_us <= end_us)
     pgbench.acknowledged = {transfer: wall for transfer, wall in pgbench.acknowledged.items() if wall < due}
     pgbench.errors.clear()
-    with postgres_ring(postgres_servers="all") as new:
+    with postgres_ring() as new:
         answer(ouro_here("restore", target, *home(new), "--replace", "--json"))
         new.wait_for_postgres()
         eventually(lambda: audit(new.postgres_url(), pgbench, migrator), "an audit ends", TIMEOUT_S)

@@ -33,7 +33,6 @@ def clocks(tmp_path):
 def ring(postgres_programs, clocks, monkeypatch):
     clocks.give_to_nodes(monkeypatch, lets_time_pass=True)
     with postgres_ring() as ring:
-        ring.let_all_serve()
         yield ring
 
 

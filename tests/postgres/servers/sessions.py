@@ -1,4 +1,4 @@
-"""Rings whose nodes all serve, and sessions on chosen servers."""
+"""Rings of three servers, and sessions on chosen servers."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -30,11 +30,8 @@ WAITS = """
 """
 
 
-@contextmanager
-def serving_ring(*options: str, nodes: int = 3) -> Iterator[Ring]:
-    with postgres_ring(*options, nodes=nodes) as ring:
-        ring.let_all_serve()
-        yield ring
+def serving_ring(*options: str, nodes: int = 3) -> AbstractContextManager[Ring]:
+    return postgres_ring(*options, nodes=nodes)
 
 
 @contextmanager
@@ -45,7 +42,6 @@ def ring_with_extra_gateways(*options: str) -> Iterator[Ring]:
             extra.plan = replace(extra.plan, host_id=first.plan.host_id)
             extra.extra_options = ["--postgres=0"]
         ring.start()
-        ring.let_all_serve()
         until(lambda: all(extra_connections(ring, node) is not None for node in (3, 4)), seconds=30)
         yield ring
 

@@ -51,7 +51,7 @@ def backfill(session, number: int, all_locked: Barrier) -> None:
 
 def test_thirty_workers_lock_ten_times_the_keys_while_leaders_move(postgres_programs, connect):
     options = f"--postgres-keys={KEYS}", f"--memory-mb={MEMORY_MB}"
-    with postgres_ring(*options, nodes=3, postgres_servers="all") as ring:
+    with postgres_ring(*options, nodes=3) as ring:
         urls = [ring.postgres_url(node=node) for node in range(3)]
         shop = connect(urls[0])
         run(shop, "CREATE EXTENSION ourodb")

@@ -62,7 +62,7 @@ def with_tables(servers: Servers) -> Iterator[Servers]:
 
 @pytest.fixture(params=["servers", "url", "plain_url"])
 def shop(request, postgres_programs, connect) -> Iterator[Servers]:
-    """Many servers, one server, and a plain PostgreSQL, which judges what the test expects."""
+    """Three servers, a lone node, and a plain PostgreSQL, which judges what the test expects."""
     found = request.getfixturevalue(request.param)
     with with_tables(found if request.param == "servers" else Servers([found] * 3, connect)) as servers:
         yield servers

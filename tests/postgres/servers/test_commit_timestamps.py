@@ -33,48 +33,20 @@ def judge(postgres_programs):
         yield server
 
 
-def let_serve(ring, who):
-    answer(ouro_here("servers", who, *home(ring), "--json"))
-    ring.wait_for_postgres()
-
-
 @pytest.fixture
 def sessions(request, postgres_programs, connect):
-    """Three sessions of a plain PostgreSQL, of one server, or each on its own server."""
+    """Three sessions of a plain PostgreSQL, or each on its own server."""
     if request.param == "plain":
         judge = request.getfixturevalue("judge")
         yield Servers([judge.url(judge.new_database())] * 3, connect)
         return
     ring = request.getfixturevalue("ring")
-    let_serve(ring, request.param)
     with ring.postgres_database() as url:
         name = url.partition("?")[0].rpartition("/")[2]
-        each = [ring.postgres_url(name, node=node) for node in range(3)] if request.param == "all" else []
-        yield Servers(each or [url] * 3, connect)
+        yield Servers([ring.postgres_url(name, node=node) for node in range(3)], connect)
 
 
-@pytest.mark.parametrize("sessions", ["plain", "one"], indirect=True)
-def test_one_server_knows_the_writers_of_all_rows_and_the_last_commit(sessions):
-    a, b = sessions.a, sessions.b
-    run(a, "CREATE TABLE t (id int PRIMARY KEY)")
-    run(a, "BEGIN; INSERT INTO t VALUES (0)")
-    top = value(a, ASK)
-    run(a, "SAVEPOINT s; INSERT INTO t VALUES (1)")
-    undone = value(a, "SELECT xmin FROM t WHERE id = 1")
-    run(a, "ROLLBACK TO s; INSERT INTO t VALUES (1)")
-    run(b, "INSERT INTO t VALUES (5000)")
-    each_in_a_savepoint = "BEGIN INSERT INTO t VALUES (i); EXCEPTION WHEN division_by_zero THEN END"
-    run(a, f"DO $$ BEGIN FOR i IN 2..1100 LOOP {each_in_a_savepoint}; END LOOP; END $$; COMMIT")
-    time = value(b, time_of(top))
-    assert run(b, LAST) == [(top, time, 0)]
-    first, *others = run(b, BY_XMIN.replace("FROM t", "FROM t WHERE id % 50 < 2"))
-    assert first[0] == 5000
-    assert first[1] < time
-    assert {each for _, each in others} == {time}
-    assert value(b, time_of(undone)) is None
-
-
-@pytest.mark.parametrize("sessions", ["plain", "one", "all"], indirect=True)
+@pytest.mark.parametrize("sessions", ["plain", "ours"], indirect=True)
 def test_stored_ids_have_their_commits_times(sessions):
     a, b, c = sessions.all
     run(a, TABLE)
@@ -97,7 +69,7 @@ def test_stored_ids_have_their_commits_times(sessions):
     assert value(b, time_of(value(a, ASK))) > later
 
 
-@pytest.mark.parametrize("sessions", ["plain", "all", "one"], indirect=True)
+@pytest.mark.parametrize("sessions", ["plain", "ours"], indirect=True)
 def test_the_record_does_not_make_a_serializable_reader_fail(sessions):
     run(sessions.a, f"{TABLE}; INSERT INTO t VALUES (1)")
     xid = value(sessions.a, f"BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM t; {ASK}")
@@ -106,8 +78,8 @@ def test_the_record_does_not_make_a_serializable_reader_fail(sessions):
     assert value(sessions.c, time_of(xid)) is not None
 
 
-@pytest.mark.parametrize("sessions", ["all"], indirect=True)
-def test_many_servers_refuse_what_they_cannot_know(sessions):
+@pytest.mark.parametrize("sessions", ["ours"], indirect=True)
+def test_servers_refuse_what_they_cannot_know(sessions):
     run(sessions.a, "CREATE TABLE t (id int PRIMARY KEY)")
     local = value(sessions.a, "INSERT INTO t VALUES (1) RETURNING xmin")
     of_catalog = "SELECT pg_xact_commit_timestamp(xmin) FROM pg_class WHERE relname = 't'"
@@ -115,25 +87,22 @@ def test_many_servers_refuse_what_they_cannot_know(sessions):
         assert sessions.everywhere(query) == "0A000"
 
 
-def test_times_outlast_restarts_restores_and_changes_of_mode(ring, connect, tmp_path):
-    let_serve(ring, "all")
+def test_times_outlast_restarts_and_restores(ring, connect, tmp_path):
     session = connect(ring.postgres_url())
     run(session, f"{TABLE}; INSERT INTO t VALUES (1)")
-    let_serve(ring, "one")
+    answer(ouro_here("servers", "--restart", *home(ring), "--json"))
     session = connect(ring.postgres_url())
     run(session, "BEGIN; INSERT INTO t VALUES (2); SAVEPOINT s; INSERT INTO t VALUES (3); COMMIT")
-    times, last = run(session, BY_WRITER), run(session, LAST)
+    times = run(session, BY_WRITER)
     assert [number for number, time in times if time] == [1, 2, 3]
     answer(ouro_here("backup", str(tmp_path), *home(ring), "--json"))
     answer(ouro_here("restore", str(tmp_path), "--replace", *home(ring), "--json"))
     ring.wait_for_postgres()
     session = connect(ring.postgres_url())
-    assert (run(session, BY_WRITER), run(session, BY_XMIN), run(session, LAST)) == (times, times, last)
+    assert run(session, BY_WRITER) == times
     assert (
         outcome(session, "SELECT pg_xact_commit_timestamp(xmin) FROM pg_class WHERE relname = 't'") == "0A000"
     )
-    let_serve(ring, "all")
-    assert run(connect(ring.postgres_url()), BY_WRITER) == times
 
 
 def test_the_functions_need_the_setting(either_url, connect):

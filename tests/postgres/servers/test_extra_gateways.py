@@ -199,7 +199,6 @@ def test_an_extra_gateway_stays_with_one_of_two_servers_on_its_machine(postgres_
             node.plan = replace(node.plan, host_id=extra.plan.host_id)
         extra.extra_options = ["--postgres=0"]
         ring.start()
-        ring.let_all_serve()
         other.stop()
         until(lambda: extra_connections(ring, 2) is not None, extra.last_words)
         ring.make_whole()

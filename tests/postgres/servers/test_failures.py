@@ -138,7 +138,7 @@ def test_a_lock_proxy_that_is_ended_takes_its_server_along(servers, all_serving)
     until(lambda: crashes() > before)
 
 
-def test_an_operator_goes_from_one_server_to_all_and_back(postgres_programs, connect):
+def test_an_operator_sees_all_servers_and_restarts_them(postgres_programs, connect):
     def ouro(*words):
         done = ouro_here(*words, "--data", str(ring.nodes[0].data))
         return done.returncode, done.stdout or done.stderr
@@ -149,7 +149,6 @@ def test_an_operator_goes_from_one_server_to_all_and_back(postgres_programs, con
     with postgres_ring(nodes=3) as ring:
         ring.psql(TABLES)
         until(lambda: len(ring.nodes[0].status()["postgres"]["candidates"]) == 3)
-        assert "One node is to serve PostgreSQL" in ouro("servers")[1]
         assert json.loads(ouro("servers", "ALL", "--json")[1])["serving"] == [1, 2, 3]
         until(lambda: ouro("status")[1].count(f":{ring.postgres_port}") >= 6)
         assert "load_balance_hosts=random" in ring.nodes[0].status()["postgres"]["url"]
@@ -158,7 +157,7 @@ def test_an_operator_goes_from_one_server_to_all_and_back(postgres_programs, con
         servers = Servers([ring.postgres_url(node=node) for node in range(3)], connect)
         ids = [insert(session) for session in servers.all]
         run(servers.c, "CREATE INDEX ON t (n)")
-        assert len(json.loads(ouro("servers", "one", "--json")[1])["serving"]) == 1
+        assert json.loads(ouro("servers", "--restart", "--json")[1])["serving"] == [1, 2, 3]
         last = connect(ring.postgres_url())
         ids.append(insert(last))
         assert ids == sorted(set(ids))

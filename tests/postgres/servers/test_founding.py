@@ -1,6 +1,6 @@
-"""``--postgres-servers``, and restarts while all nodes serve.
+"""``--postgres-servers``, and restarts of the servers.
 
-If this fails, a new cluster has one server, an old one loses its choice, or a setting can't take effect.
+If this fails, a node of a new cluster lacks its server, or a setting can't take effect.
 """
 
 from __future__ import annotations
@@ -14,23 +14,28 @@ from tests.postgres.test_commands import free_ports
 from ourodb.cli.ring_options import merged
 from ourodb.config import load
 from ourodb.errors import ConfigurationProblem
-from ourodb.testing.process import until
 
 
-def test_the_option_implies_postgres_unless_a_port_is_given(tmp_path):
+def test_the_option_implies_postgres_unless_a_port_is_given():
     variables = {"OURO_POSTGRES_SERVERS": "all"}
-    (tmp_path / "ouro.toml").write_text('postgres-servers = "one"')
-    assert load({}, variables).postgres == load({}, {}, str(tmp_path / "ouro.toml")).postgres == 5432
-    assert load({"postgres": 6000}, variables).chosen() == {"postgres": "6000", "postgres_servers": "all"}
+    assert load({}, variables).postgres == 5432
+    assert load({"postgres": 6000}, variables).postgres == 6000
     assert load({"postgres": 0}, variables).chosen() == {}
     assert merged(["--postgres=6000", "--postgres-servers=all"], [], ["postgres"]) == ()
-    with pytest.raises(ConfigurationProblem, match="none of one, all"):
+    with pytest.raises(ConfigurationProblem, match="all"):
         load({"postgres_servers": "3"}, {})
 
 
-def test_all_serve_from_the_start_restart_in_turn_and_keep_a_later_choice(
-    tmp_path, postgres_programs, connect
-):
+def test_a_request_for_one_server_gets_advice(tmp_path):
+    (tmp_path / "ouro.toml").write_text('postgres-servers = "one"')
+    with pytest.raises(ConfigurationProblem, match="first in"):
+        load({}, {}, str(tmp_path / "ouro.toml"))
+    for words in (["servers", "one"], ["up", "--postgres-servers=one"]):
+        done = ouro_here(*words, f"--data={tmp_path / 'data'}")
+        assert (done.returncode, "first in" in done.stderr) == (2, True), done.stderr
+
+
+def test_all_serve_from_the_start_and_restart_in_turn(tmp_path, postgres_programs, connect):
     def ouro(command, *words):
         return ouro_here(command, f"--data={tmp_path}", "--json", *words)
 
@@ -54,13 +59,7 @@ def test_all_serve_from_the_start_restart_in_turn_and_keep_a_later_choice(
         before = numbers()
         assert min(numbers("--restart").values()) > max(before.values())
         assert run(session(1), "SHOW max_connections") == [("44",)]
-        assert ouro("servers", "one", "--restart").returncode == 2
-
-        ((node, number),) = numbers("one").items()
-        assert numbers("--restart")[node] > number
-        until(lambda: any("keeps its one server" in log.read_text() for log in tmp_path.glob("**/node*.log")))
-        ouro("down")
-        assert "keeps its one server" in ouro("up", "--postgres-servers=all").stderr
-        assert not answer(ouro("servers"))["all_serve"]
+        assert ouro("servers", "all", "--restart").returncode == 2
+        assert sorted(numbers("all")) == [1, 2]
     finally:
         ouro("down")

@@ -58,7 +58,10 @@ def test_servers_all_names_the_node_that_does_not_serve(postgres_programs, monke
     monkeypatch.setattr("ourodb.cli.servers.GRACE_SECONDS", 0)
     with postgres_ring(nodes=3) as ring:
         until(lambda: len(ring.nodes[0].status()["postgres"]["candidates"]) == 3)
+        ring.nodes[2].stop()
         with socket.create_server((ring.nodes[2].address, ring.postgres_port)):
+            ring.nodes[2].start()
+            until(lambda: ring.nodes[2].status()["postgres"]["failed_starts"])
             code, said = ouro("all")
         assert (code, "on node 1, node 2; node 3 couldn't start PostgreSQL: " in said) == (1, True), said
         until(lambda: ouro_here("handover", "3", f"--data={ring.nodes[0].data}").returncode == 0)
@@ -68,7 +71,6 @@ def test_servers_all_names_the_node_that_does_not_serve(postgres_programs, monke
         assert (code, said.endswith("on node 1, node 2; node 3 is down")) == (1, True), said
         assert ouro() == (0, said.removeprefix("ouro servers: "))
         assert "nothing was restarted, since node 3 is down" in ouro("--restart")[1]
-        assert ouro("one")[0] == 0
 
 
 def test_a_read_only_server_follows_ddl_and_libpq_tells_it_apart(postgres_programs, connect):
@@ -77,7 +79,7 @@ def test_a_read_only_server_follows_ddl_and_libpq_tells_it_apart(postgres_progra
         ring.plan = replace(ring.plan, options=(*ring.plan.options, read_only))
         ring.add()
         ring.wait_for_postgres()
-        url = f"{ring.postgres_url()}&load_balance_hosts=random&target_session_attrs="
+        url = f"{ring.postgres_url()}&target_session_attrs="
         reader = connect(url + "read-only")
         for number in range(8):
             run(connect(url + "read-write"), f"CREATE TABLE t{number} AS SELECT {number} AS n")

@@ -114,7 +114,7 @@ def test_the_page_covers_all_servers_and_outlives_one(postgres_programs, connect
             await shows(browser, "sessions", "Those of node 3 are missing")
             assert browser.problems == []
 
-    with postgres_ring(nodes=3, postgres_servers="all") as ring:
+    with postgres_ring(nodes=3) as ring:
         assert "load_balance_hosts=random" in ring.postgres_url()
         node, servers = ring.nodes[0], Servers([ring.postgres_url(node=n) for n in range(3)], connect)
         for count, session in enumerate(servers.all, 1):

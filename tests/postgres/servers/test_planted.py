@@ -58,7 +58,6 @@ def planted_ring(postgres_programs, tmp_path_factory):
     """A lock proxy has no session's setting, so it always makes its mistake."""
     options = ["--postgres-settings", f"{SETTING}=release_precedes_entry"]
     with tiny_cluster(2, options, plant(tmp_path_factory.mktemp("planted"))) as ring:
-        ring.let_all_serve()
         yield ring
 
 
@@ -78,7 +77,7 @@ def test_write_skew_finds_its_mistake(planted):
 
 @pytest.mark.parametrize("name", ["ddl_has_no_barrier"])
 def test_an_entry_without_the_barrier_gives_no_wrong_row(planted, connect):
-    """A server of 0.4.0 writes such entries."""
+    """A server writes such an entry if no lock proxy is free."""
     right, wrong, _ = planted.urls
     with with_tables(Servers([wrong, right, right], connect)) as shop:
         check_that_only_outdated_plans_fail(shop, MIGRATION)

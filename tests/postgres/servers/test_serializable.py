@@ -1,4 +1,4 @@
-"""SERIALIZABLE on one server and on many. If this fails, transactions have no serial order, or a lone one fails."""
+"""SERIALIZABLE on a lone node and on three. If this fails, transactions have no serial order, or a lone one fails."""
 
 from __future__ import annotations
 

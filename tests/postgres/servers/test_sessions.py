@@ -215,27 +215,24 @@ def test_a_cancel_reaches_its_session_through_any_server(servers, version):
 
 
 def test_a_cancel_over_tls_reaches_another_server(postgres_programs):
-    with postgres_ring(nodes=2, tls=True) as ring:
-        ring.let_all_serve()
-        with (
-            closing(psycopg2.connect(ring.postgres_url(node=0))) as observer,
-            closing(psycopg2.connect(ring.postgres_url(node=1))) as other,
-        ):
-            observer.autocommit = True
-            assert run(
-                observer, f"SELECT ssl, version ^@ 'TLS' FROM pg_stat_ssl WHERE pid = {pid(other)}"
-            ) == [(True, True)]
-            with balancer([(each.info.host, each.info.port) for each in (other, observer)]) as port:
-                target = psycopg2.extensions.make_dsn(
-                    user="postgres", host="127.0.0.1", port=port, sslmode="require"
-                )
-                # dblink cancels as its connection was made, so with TLS.
-                run(observer, f"CREATE EXTENSION dblink; SELECT dblink_connect('far', $${target}$$)")
-                [(process,)] = run(
-                    observer, "SELECT * FROM dblink('far', 'SELECT pg_backend_pid()') t (pid int)"
-                )
-                run(observer, "SELECT dblink_send_query('far', 'SELECT pg_sleep(60)')")
-                await_sleep(observer, process)
-                assert run(observer, "SELECT dblink_cancel_query('far')") == [("OK",)]
-                assert outcome(observer, "SELECT * FROM dblink_get_result('far') t (slept text)") == "57014"
-                run(observer, "SELECT dblink_disconnect('far')")
+    with (
+        postgres_ring(nodes=2, tls=True) as ring,
+        closing(psycopg2.connect(ring.postgres_url(node=0))) as observer,
+        closing(psycopg2.connect(ring.postgres_url(node=1))) as other,
+    ):
+        observer.autocommit = True
+        assert run(observer, f"SELECT ssl, version ^@ 'TLS' FROM pg_stat_ssl WHERE pid = {pid(other)}") == [
+            (True, True)
+        ]
+        with balancer([(each.info.host, each.info.port) for each in (other, observer)]) as port:
+            target = psycopg2.extensions.make_dsn(
+                user="postgres", host="127.0.0.1", port=port, sslmode="require"
+            )
+            # dblink cancels as its connection was made, so with TLS.
+            run(observer, f"CREATE EXTENSION dblink; SELECT dblink_connect('far', $${target}$$)")
+            [(process,)] = run(observer, "SELECT * FROM dblink('far', 'SELECT pg_backend_pid()') t (pid int)")
+            run(observer, "SELECT dblink_send_query('far', 'SELECT pg_sleep(60)')")
+            await_sleep(observer, process)
+            assert run(observer, "SELECT dblink_cancel_query('far')") == [("OK",)]
+            assert outcome(observer, "SELECT * FROM dblink_get_result('far') t (slept text)") == "57014"
+            run(observer, "SELECT dblink_disconnect('far')")

@@ -22,7 +22,6 @@ REGIONS = "VALUES ('eu', 1), ('eu', 2), ('eu', 3), ('us', 1), ('us', 2), ('Zoo',
 @pytest.fixture(scope="module")
 def world(postgres_programs):
     with postgres_ring(nodes=3, dcs=3) as ring:
-        ring.let_all_serve()
         yield ring
 
 

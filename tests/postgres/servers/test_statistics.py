@@ -3,12 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from tests.harness.released import RELEASE_6
 from tests.postgres.servers.sessions import Servers, retried, serving_ring
-from tests.postgres.stored.released import released_cluster
-from tests.postgres.tables.sessions import TIMEOUT_S, outcome, run
-
-from ourodb.testing.process import until
+from tests.postgres.tables.sessions import outcome, run
 
 PRELOAD = "--postgres-settings=shared_preload_libraries=pg_stat_statements"
 SETUP = "CREATE EXTENSION pg_stat_statements; CREATE TABLE carts AS SELECT generate_series(1, 2) id"
@@ -156,27 +152,3 @@ def test_restarts_lower_no_sum_and_bring_back_nothing_that_was_reset(ring, conne
     ring.nodes[1].kill()
     ring.make_whole()
     assert shown(all_three[0])[:2] == [[(1, 2)], [(1,)]]
-
-
-def test_beside_the_former_release_each_server_shows_its_own_and_refuses_new_plugins(
-    postgres_programs, connect
-):
-    """A status worker of 0.5.0 would fail at the new requests, and its writers would capture too little."""
-    slot = "SELECT 1 FROM pg_create_logical_replication_slot('s', 'wal2json', true)"
-    with released_cluster(2, release=RELEASE_6) as ring:
-        ring.let_all_serve()
-        ring.psql("ALTER SYSTEM SET shared_preload_libraries = 'pg_stat_statements'", SETUP)
-        for node in ring.nodes:
-            assert node.stop() == 0
-            node.is_released = False
-            ring.make_whole()
-            if node.number == 0:
-                old, new = (connect(ring.postgres_url(node=number)) for number in (1, 0))
-                work([old, new], 1, 2)
-                assert run(new, CALLS) == [(2, 4)]
-                assert run(new, "SELECT count(*) FROM pg_stat_statements_reset(), pg_stat_database")[0][0] > 0
-                assert outcome(new, slot) == "0A000"
-        both = [connect(ring.postgres_url(node=number)) for number in (0, 1)]
-        work(both, 1, 2)
-        until(lambda: retried(both[0], CALLS) == [(3, 6)], seconds=TIMEOUT_S)
-        assert retried(both[1], slot) == [(1,)]

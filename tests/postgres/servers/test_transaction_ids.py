@@ -305,7 +305,7 @@ def test_equal_ids_of_two_transactions_do_no_harm(lone, connect):
     assert [value(session, ASK) % EPOCH for _ in range(2)] == [EPOCH - 1, 3]
 
 
-def test_ids_rise_through_restarts_restores_and_changes_of_mode(lone, connect, tmp_path):
+def test_ids_rise_through_restarts_and_restores(lone, connect, tmp_path):
     ids = []
 
     def ask():
@@ -320,7 +320,7 @@ def test_ids_rise_through_restarts_restores_and_changes_of_mode(lone, connect, t
     lone.nodes[0].start()
     outcomes = f"SELECT txid_status({ids[0]}), txid_status({orphan})"
     assert run(ask(), outcomes) == [("committed", "aborted")]
-    for command in (["restore", str(tmp_path), "--replace"], ["servers", "one"], ["servers", "all"]):
+    for command in (["restore", str(tmp_path), "--replace"], ["servers", "--restart"]):
         answer(ouro_here(*command, *home(lone), "--json"))
         session = ask()
         assert run(session, outcomes) == [(None, None)]

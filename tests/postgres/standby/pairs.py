@@ -16,7 +16,7 @@ from tests.postgres.rings import unstarted_ring
 from ourodb.backup.targets.target import Target
 from ourodb.testing.ring import Ring, RingError
 
-OPTIONS = ("--durability=group", "--postgres-servers=all")
+OPTIONS = ("--durability=group",)
 TIMEOUT_S = 120
 MARKS = "CREATE TABLE IF NOT EXISTS caught_up (mark int PRIMARY KEY)"
 

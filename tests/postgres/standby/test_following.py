@@ -59,7 +59,6 @@ def test_a_standby_of_an_encrypted_target(postgres_programs: Path, tmp_path: Pat
             )
             assert "belongs to its primary" in taken.stderr
         assert not any(target.glob("owner/after-*"))
-        assert "have to serve" in ouro_here("servers", "one", *home(standby)).stderr
 
         standby.nodes[0].kill()
         primary.psql("CREATE TABLE late AS SELECT 2 AS two")

@@ -184,26 +184,18 @@ def test_values_outlast_a_new_server_a_template_and_a_restore(postgres_programs,
             assert run(connect(ring.postgres_url(database)), is_whole) == [(True,)] * 2
 
 
-def test_values_of_the_last_release_stay_and_chunks_wait_for_the_upgrade(postgres_programs, connect):
-    """0.5.0 has each value under one key, and would miss one that lies in chunks."""
+def test_values_of_0_5_stay_whole_beside_chunks(postgres_programs, connect):
+    """0.5.0 has each value under one key."""
     is_whole = "SELECT a = noise(id, length(a)) AND length(a) = 1000000 FROM t WHERE id < 4"
     large = "INSERT INTO t VALUES (4, 0, noise(4, 4000000))"
     with released_cluster(1, release=RELEASE_6) as ring:
         (node,) = ring.nodes
         ring.psql(table(1_000_000))
         node.stop()
-        upgrade(ring, "--upgrade=hold")
-        session = connect(ring.postgres_url())
-        run(session, "INSERT INTO t VALUES (3, 0, noise(3, 1000000))")
-        assert outcome(session, large) == "54000"
-        node.stop()
-        node.is_released, node.extra_options = True, ()
-        ring.start()
-        assert run(connect(ring.postgres_url()), is_whole) == [(True,)] * 3
-        node.stop()
         upgrade(ring)
         session = connect(ring.postgres_url())
-        until(lambda: outcome(session, large) == 1)
+        run(session, "INSERT INTO t VALUES (3, 0, noise(3, 1000000))")
+        run(session, large)
         for statement in ("UPDATE t SET n = 1", "VACUUM FULL t", "UPDATE t SET b = a"):
             run(session, statement)
             assert run(session, is_whole) == [(True,)] * 3
