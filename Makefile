@@ -1,4 +1,4 @@
-# Fresh machine: Python 3.14, make, package registries. Only `make test-all` needs more: see .ci/run.
+# Fresh machine: Python 3.14, make, package registries. The gate and the long tests need more: see .ci/install.
 # `make test` and `make demo` set up what they need; a stamp file remembers what is done.
 
 # rocksdict has no build for a newer Python than the one in this file.
@@ -12,12 +12,12 @@ BIN := $(VENV)/bin
 PYTEST_ARGS ?=
 # With more on two cores, nodes wait so long for a processor that they lose elections.
 WORKERS ?= 3
-# Most tests of `make test-all` keep their files here. A folder in memory saves time.
+# Most tests of the gate and of `make long` keep their files here. A folder in memory saves time.
 SCRATCH ?= $(or $(TMPDIR),/tmp)
 SEEDS ?= 1..80
 # With those of `make quick` they meet every workload and fault on both kinds of keyspace (tests/sim/test_gate.py).
 SEEDS_COMPARED ?= 5,11,37,46,47,55,58,75
-SEEDS_THOROUGH ?= 4,8,15,31,33,45,60,64,65,67,71,72,74,76,77,103,138,171
+SEEDS_FURTHER ?= 4,8,15,31,33,45,60,64,65,67,71,72,74,76,77,103,138,171
 WHEELS ?= all
 
 PIP_INSTALL := -m pip install --quiet --disable-pip-version-check
@@ -30,21 +30,24 @@ install = $(BIN)/uv pip install --quiet --system-certs --python $(1) $(2) || $(1
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo demo-cql quick quick-tests quick-seeds test tests test-all tests-together tests-of-sources tests-apart tests-demo \
-  tests-compiled seeds-compiled thorough sweep soak soak-tests soak-hours soak-postgres check lint types layers format figures compiled lock clean \
-  quick-instructions instructions wheels wheel-tried oldest-tried soak-suites analyse tests-uncompiled tests-planted
+.PHONY: help setup demo demo-cql quick quick-tests quick-seeds quick-instructions instructions test tests gate gate-tests translation \
+  long test-all long-setup installed-long long-together long-uncompiled long-apart long-demo suite-regression suite-isolation tests-compiled \
+  seeds-compiled seeds-further sweep soak soak-tests soak-restarts soak-suites soak-hours check lint types layers analyse format \
+  figures wheels compiled wheel-tried oldest-tried lock clean
 
 help:
 	@echo "make demo    three nodes serve PostgreSQL: real flights, joins over shards, a new node and a killed one"
 	@echo "make demo-cql the flights in CQL: a dozen questions, killed nodes and a split network"
 	@echo "make quick   within two minutes: did a change break something?"
 	@echo "make test    within seven minutes: set everything up, check the code, run the main tests"
-	@echo "make test-all the other tests: faults, planted mistakes, other drivers, compiled code; a missing tool fails"
+	@echo "make gate    what .ci/run adds to make test: a sample of SQL, a scenario for each promise, the simulator"
+	@echo "make long    the other slow tests, of the areas that have changed; or AREAS='sql cql', BASE=COMMIT, FAILED=1, LIST=1"
+	@echo "make test-all make long in all areas"
 	@echo "make sweep   clusters in the simulator, by a fixed set of seeds, as sources and compiled"
-	@echo "make soak    fresh seeds, long sweeps and tests by the wall clock, until stopped or one fails"
-	@echo "make soak-hours a part of it: three real nodes for two hours, under load and faults; is anything lost, slower or leaking?"
-	@echo "make soak-postgres another: pgbench and migrations through 50 kills and pauses"
-	@echo "make soak-suites another: the tests of PostgreSQL, Django and SQLAlchemy, and seeded scripts, beside a plain PostgreSQL"
+	@echo "make soak    search for new bugs, with fresh seeds and by the wall clock, for MINUTES=60"
+	@echo "make soak-tests all tests that are marked soak, however long they take"
+	@echo "make soak-hours three real nodes for two hours, under load and faults; is anything lost, slower or leaking?"
+	@echo "make soak-suites the tests of PostgreSQL, Django and SQLAlchemy, beside a plain PostgreSQL"
 	@echo "make check   ruff, clang-format, mypy, and the layers of Python and C"
 	@echo "make analyse the extension of PostgreSQL under gcc's analyser; any warning fails"
 	@echo "make format  let ruff and clang-format put the code in form"
@@ -88,14 +91,13 @@ instructions: $(VENV)/.stamp-dev
 
 PYTEST = $(BIN)/python -m pytest --durations 15 --durations-min 5 $(if $(PHASES),--costs=$(PHASES)/$@.tsv) $(PYTEST_ARGS)
 
-# Under .ci/run, each part of `make test-all` prints its time. Parts run side by side, so their wall times overlap.
+# Under .ci/run, each part prints its time. Parts run side by side, so their wall times overlap.
 ifdef PHASES
-tests-apart tests-demo tests-uncompiled wheel-tried oldest-tried analyse tests-together tests-compiled seeds-compiled \
-  tests-planted: private SHELL = .ci/phase $@ /bin/sh
+tests types gate-tests translation: private SHELL = .ci/phase $@ /bin/sh
 endif
 
-# tests/harness/tiers.py says which target runs a test. `make test` and `make test-all` have fixed seeds, repeat nothing, and
-# run to their end whatever fails; the last line says how they ended.
+# tests/harness/tiers.py says which target runs a test. `make test`, `make gate` and `make long` have fixed seeds, and run to
+# their end whatever fails; the last line says how they ended.
 ALL_OF := $(MAKE) --no-print-directory --keep-going
 
 test:
@@ -107,52 +109,64 @@ test:
 tests: $(VENV)/.stamp-bytecode
 	$(PYTEST) --tier test --no-fold-skipped --numprocesses 3 --dist worksteal
 
-# These clients beset one node in turn, and keep a machine busy by themselves.
-APART := tests/hostile
-# These need no wheel, so they run while it is built: they start few nodes, need a real disk, or expect uncompiled nodes.
-UNCOMPILED := $(addprefix tests/,sim storage durability cli/test_up.py cli/test_cores.py deploy/test_wheels.py)
-# These know only virtual time, so they can wait for a processor that real nodes leave idle.
-PLANTED := tests/sim/planted
-# What Cassandra answered, and whatever else compiled code might do otherwise than the sources.
-BOTH_WAYS := tests/goldens/test_goldens.py tests/query/session/test_no_garbage.py
-# It takes the usual ports, where commands look first, so it has a network of its own.
-DEMO := tests/demo
-THE_REST = $(PYTEST) --tier test-all --no-skips
+# --- the gate -----------------------------------------------------------------------------------------------------
+
+# It needs what `.ci/install gate` gets.
+gate: $(VENV)/.stamp-dev
+	@$(ALL_OF) --jobs 2 gate-tests translation && \
+	  echo "make gate: all tests passed" || { echo "make gate: something failed; see above"; exit 1; }
+
+# The nodes run the sources. Those with tiny bounds build the extension with sanitizers.
+gate-tests: $(VENV)/.stamp-dev
+	TMPDIR="$(SCRATCH)" $(PYTEST) --tier gate --no-skips --numprocesses $(WORKERS) --dist worksteal
+
+# mypyc finds its errors while it translates to C. To compile that C takes many times as long, and is left to `make long`.
+translation: $(VENV)/.stamp-dev
+	nice $(BIN)/python -c 'import sys; from mypyc.build import mypycify; mypycify(sys.argv[1:], target_dir="build/translated", group_name="ourodb")' \
+	  --config-file mypyc.ini $$(sed 's,\.,/,g; s,..*,src/&.py,' deploy/compiled.txt)
+
+# --- the long tests -----------------------------------------------------------------------------------------------
+
+# tests/long chooses the areas, and calls the targets below for what hasn't passed yet.
+long: $(VENV)/.stamp-dev
+	@$(BIN)/python -m tests.long $(AREAS) $(if $(BASE),--base $(BASE)) $(if $(FAILED),--failed) $(if $(LIST),--list)
+
+test-all: AREAS = all
+test-all: long
+
+long-setup: $(VENV)/.stamp-dev
+	@$(ALL_OF) --jobs 3 installed-long compiled $(VENV)/.stamp-bytecode-all
+
+installed-long:
+	MAKEFLAGS= .ci/install long
+
+LONG = $(PYTEST) --quiet --tier long --no-skips --continue-on-collection-errors
 
 # Runs a command in a network of its own, with nothing but loopback; empty where there are no such namespaces.
 UNSHARE := unshare --map-root-user --net sh -c 'ip link set lo up && exec "$$@"' -
 OWN_NETWORK := $(if $(shell $(UNSHARE) echo works 2>/dev/null),$(UNSHARE))
 
-# What the tests leave of the processors goes to the compiler, the simulator and the analyser.
-test-all:
-	@$(ALL_OF) --jobs 4 setup
-	@failed=; \
-	$(ALL_OF) --jobs 2 tests-of-sources compiled $(VENV)/.stamp-bytecode-all tests-planted || failed=yes; \
-	$(ALL_OF) --jobs 2 wheel-tried oldest-tried || failed=yes; \
-	$(ALL_OF) --jobs 2 tests-together tests-compiled seeds-compiled analyse || failed=yes; \
-	[ -z "$$failed" ] && echo "make test-all: all tests passed" || { echo "make test-all: something failed; see above"; exit 1; }
-
-thorough: test-all
-
 # Nodes and commands run the wheel, as a user's do. pytest's own process keeps the sources, which tests patch.
-tests-together: setup $(VENV)/.stamp-bytecode-all build/compiled/.stamp
-	TMPDIR="$(SCRATCH)" PYTHONPATH="$(CURDIR)/build/compiled" $(THE_REST) --numprocesses $(WORKERS) --dist worksteal \
-	  $(addprefix --ignore=,$(APART) $(DEMO) $(UNCOMPILED))
+long-together:
+	@TMPDIR="$(SCRATCH)" PYTHONPATH="$(CURDIR)/build/compiled" $(LONG) --numprocesses $(WORKERS) --dist worksteal $(FILES)
 
-tests-of-sources:
-	@$(ALL_OF) --jobs 1 tests-apart tests-demo tests-uncompiled
+# These start few nodes, need a real disk, or expect uncompiled nodes. A hunt for a planted mistake may take many seeds.
+long-uncompiled:
+	@$(LONG) --numprocesses 2 --dist worksteal --timeout 1200 $(FILES)
 
-tests-uncompiled: $(VENV)/.stamp-dev
-	$(THE_REST) --numprocesses 2 --dist worksteal --ignore=$(PLANTED) $(UNCOMPILED)
+# Hostile clients beset one node in turn.
+long-apart:
+	@$(LONG) $(FILES)
 
-tests-planted: $(VENV)/.stamp-dev
-	nice $(THE_REST) --numprocesses 2 --dist worksteal --timeout 1200 $(PLANTED)
+# The demo takes the usual ports, where commands look first, so it has a network of its own.
+long-demo:
+	@$(OWN_NETWORK) $(LONG) $(FILES)
 
-tests-apart: $(VENV)/.stamp-dev
-	$(THE_REST) $(APART)
+suite-regression suite-isolation: $(VENV)/.stamp-dev build/compiled/.stamp
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites $(@:suite-%=%)
 
-tests-demo: $(VENV)/.stamp-dev
-	$(OWN_NETWORK) $(THE_REST) $(DEMO)
+# What Cassandra answered, and whatever else compiled code might do otherwise than the sources.
+BOTH_WAYS := tests/goldens/test_goldens.py tests/query/session/test_no_garbage.py
 
 tests-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
 	TMPDIR="$(SCRATCH)" PYTHONPATH=build/compiled $(PYTEST) --no-skips --override-ini pythonpath=. $(BOTH_WAYS)
@@ -160,8 +174,9 @@ tests-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
 seeds-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
 	@nice $(ALL_OF) sweep BUILD=compiled SEEDS=$(SEEDS_COMPARED)
 	@nice $(ALL_OF) sweep BUILD=compiled SEEDS="1..2 --workload open"
-	@nice $(ALL_OF) sweep BUILD=compiled SEEDS="1..2 --workload open-all"
-	PYTHONPATH=build/compiled nice $(BIN)/python -m ourodb.sim --seeds $(SEEDS_THOROUGH)
+
+seeds-further: $(VENV)/.stamp-dev build/compiled/.stamp
+	PYTHONPATH=build/compiled nice $(BIN)/python -m ourodb.sim --seeds $(SEEDS_FURTHER)
 
 # Compiled code has to do the same as the sources, to the byte: then the last line, with the hash of all that happened, is
 # the same.
@@ -174,27 +189,25 @@ sweep: $(VENV)/.stamp-dev build/$(BUILD)/.stamp
 	PYTHONPATH=build/$(BUILD) $(BIN)/python -m ourodb.sim --seeds $(SEEDS) | tail -n 1 | tee reports/compiled.txt
 	tail -n 1 reports/sweep.txt | diff - reports/compiled.txt
 
+# --- the soak -----------------------------------------------------------------------------------------------------
+
+MINUTES ?= 60
+
 # For a machine that does nothing else. Each command shows its seed, so it can be replayed.
-soak: soak-tests soak-suites soak-postgres soak-hours sweep
-	$(BIN)/python -m ourodb.sim --soak --shrink
-	$(BIN)/python -m tests.sim.aging --fresh 500
+soak: long-setup
+	@$(BIN)/python -m tests.soak.parts $(MINUTES)
 
 soak-tests: setup
 	OURO_FULL=1 OURO_SEED=$(or $(OURO_SEED),$(shell date +%s)) $(PYTEST) --tier soak
+
+soak-restarts: $(VENV)/.stamp-dev build/compiled/.stamp
+	PYTHONPATH=build/compiled $(OWN_NETWORK) $(BIN)/python -m benchmarks restarts
 
 soak-suites: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites regression isolation --sanitizers
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites regression --tiny
-	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites isolation serializable searches django --all-serve
-	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites regression isolation --all-serve --parallel
-	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 2000
-	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 1000 --tiny
-	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 500 --all-serve
-	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 500 --all-serve --migrations
-	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 300 --all-serve --parallel
-	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 200 --tiny --access-paths --parallel
-	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 160 --all-serve --gist
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites regression isolation --parallel
 
 SOAK_SECONDS ?= 7200
 
@@ -202,19 +215,7 @@ soak-hours: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.soak reports/soak-$(shell date +%Y%m%d-%H%M%S) \
 	  --seconds $(SOAK_SECONDS) --seed $(or $(OURO_SEED),$(shell date +%s))
 
-soak-postgres: $(VENV)/.stamp-dev build/compiled/.stamp
-	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --workload open --fresh 500 --keep-going
-	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --workload open-all --fresh 500 --keep-going
-	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --workload change-log --fresh 500 --keep-going
-	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --workload machines --fresh 500 --keep-going
-	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.faults reports/postgres-$(shell date +%Y%m%d-%H%M%S) \
-	  --seed $(or $(OURO_SEED),$(shell date +%s))
-	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.faults reports/servers-$(shell date +%Y%m%d-%H%M%S) \
-	  --seed $(or $(OURO_SEED),$(shell date +%s)) --all-serve
-	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.standby reports/standby-$(shell date +%Y%m%d-%H%M%S) \
-	  --seed $(or $(OURO_SEED),$(shell date +%s))
-	PYTHONPATH=build/compiled $(BIN)/python -m benchmarks oracle_loss
-	PYTHONPATH=build/compiled $(OWN_NETWORK) $(BIN)/python -m benchmarks restarts
+# --- the code's form ----------------------------------------------------------------------------------------------
 
 EXTENSION := $(wildcard src/ourodb/postgres/extension/*/*.[ch])
 
@@ -329,7 +330,7 @@ $(VENV)/.stamp-bytecode: $(VENV)/.stamp-dev
 	@touch $@
 
 $(VENV)/.stamp-bytecode-all: $(VENV)/.stamp-dev
-	nice $(BIN)/python -m pytest --tier test-all --collect-only >/dev/null || true
+	nice $(BIN)/python -m pytest --tier long --collect-only >/dev/null || true
 	@touch $@
 
 $(SCYLLA)/.stamp: $(SCYLLA)/.stamp-venv $(VENV)/.stamp-uv requirements/scylla.txt

@@ -9,6 +9,8 @@ Most folders follow src/ourodb. These test the whole product:
 ``hostile``            clients that break the protocol or ask too much
 ``manual``             the manual's commands do what its pages say
 ``deploy``, ``demo``   the files in deploy/, and ``make demo``
+
+``harness/tiers.py`` says which target runs a test, and ``long`` holds the program behind ``make long``.
 """
 
 from __future__ import annotations
@@ -39,6 +41,8 @@ pytest_plugins = [
     "tests.harness.postgres",
     "tests.harness.sharing",
     "tests.harness.tiers",
+    "tests.long.journal",
+    "tests.soak.parts",
 ]
 
 # A timing is never asserted: a busy machine must not fail a property. What is tried is the same each time;

@@ -3,6 +3,8 @@
 The suite is bound by the processor, and wall time says little on a busy machine. A test's cost includes its fixtures
 and all processes below its worker. It lacks a PostgreSQL whose node the test has killed, since that server is then an
 orphan; the phases of ``.ci/run`` count orphans too.
+
+Meanwhile a file beside it, with the suffix ``.running``, names the running tests for the time limit of ``.ci/run``.
 """
 
 from __future__ import annotations
@@ -27,6 +29,8 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     if config.option.costs:
         config.pluginmanager.register(Costs(config.option.costs))
+        if not hasattr(config, "workerinput"):
+            config.pluginmanager.register(Running(config.option.costs.with_suffix(".running")))
 
 
 def _ticks_below(pid):
@@ -44,6 +48,30 @@ def _ticks_below(pid):
 def _children_s():
     ended = os.times()
     return ended.children_user + ended.children_system + _ticks_below(os.getpid()) / TICKS_PER_S
+
+
+class Running:
+    def __init__(self, path):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        self.path = path
+        self.tests = set()
+
+    def pytest_runtest_logstart(self, nodeid):
+        self.tests.add(nodeid)
+        self._write()
+
+    def pytest_runtest_logfinish(self, nodeid):
+        self.tests.discard(nodeid)
+        self._write()
+
+    def pytest_unconfigure(self):
+        self.path.unlink(missing_ok=True)
+
+    def _write(self):
+        # ext4 flushes a file that was truncated to nothing and written again, so the old text is overwritten.
+        with os.fdopen(os.open(self.path, os.O_WRONLY | os.O_CREAT, 0o644), "w") as file:
+            file.writelines(f"{test}\n" for test in sorted(self.tests))
+            file.truncate()
 
 
 class Costs:
@@ -77,7 +105,6 @@ class Costs:
         if hasattr(config, "workerinput"):
             return
         folders = Counter()
-        self.path.parent.mkdir(parents=True, exist_ok=True)
         with self.path.open("w") as file:
             print("processor_s", "wall_s", "test", sep="\t", file=file)
             for test, seconds in self.processor_s.most_common():

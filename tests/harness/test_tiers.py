@@ -1,33 +1,72 @@
-"""If this fails, a test runs under no target of make, or CI passes although it skipped a test or ran out of time."""
+"""If this fails, a test runs under the wrong target, or CI passes although it skipped a test or ran out of time."""
 
 from __future__ import annotations
 
-import re
+import os
 import subprocess
 import sys
-from itertools import combinations
+from pathlib import Path
 
 import pytest
-from tests.harness.tiers import ESSENTIAL, TESTS, listed_in, tiers_of
+from tests.harness.tiers import TIERS
 
-MARKERS = ("slow", "thorough", "timed", "soak")
+pytestmark = [pytest.mark.slow, pytest.mark.gate]
+
+PROJECT = Path(__file__).parents[2]
+MARKED = """
+def test_fast(): pass
+
+@mark.slow
+def test_slow(): pass
+
+def test_with_a_node(node): pass
+
+@mark.gate
+@mark.parametrize("n", [1, pytest.param(2, marks=mark.soak)])
+def test_whole(n): pass
+
+@mark.smoke("1")
+@mark.gate("1", "2")
+@mark.parametrize("n", [1, 2, 3])
+def test_named(n): pass
+
+@mark.slow
+@mark.soak(also=True)
+@mark.parametrize("n", [1, pytest.param(2, marks=mark.soak)])
+def test_also(n): pass
+"""
 
 
-@pytest.mark.parametrize("test", [ESSENTIAL[0], "tests/test_other.py::test_it"])
-def test_ci_runs_each_test_once_unless_it_is_for_soak(test):
-    for count in range(len(MARKERS) + 1):
-        for markers in combinations(MARKERS, count):
-            assert len(tiers_of(test, markers) & {"test", "test-all"}) == ("soak" not in markers)
+def run_pytest(folder, text, *options):
+    (folder / "test_one.py").write_text(f"import pytest, time\nfrom pytest import mark\n{text}\n")
+    (folder / "test_two.py").write_text("def test_other(): pass\n")
+    plugins = ["--disable-plugin-autoload", "-p", "pytest_timeout", "-p", "tests.harness.tiers"]
+    command = [sys.executable, "-m", "pytest", *plugins, *options, folder]
+    return subprocess.run(command, cwd=PROJECT, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.parametrize("line", listed_in("costly.txt") + listed_in("costly_variants.txt"))
-def test_the_lists_of_costly_tests_name_none_that_is_gone(line):
-    files, _, test = line.partition("::")
-    start = re.match(r"\w*", test)[0]
-    assert any(f"def {start}" in path.read_text() for path in TESTS.parent.glob(files))
+def test_the_markers_choose_the_tier(tmp_path):
+    def listed(tier):
+        lines = run_pytest(tmp_path, MARKED, "--collect-only", "-q", "--tier", tier).stdout.splitlines()
+        return {
+            line.partition("::test_")[2] for line in lines if "test_one.py::" in line and "warn" not in line
+        }
+
+    assert {tier: listed(tier) for tier in TIERS} == {
+        "quick": {"fast"},
+        "test": {"fast", "named[1]"},
+        "gate": {"whole[1]", "named[2]"},
+        "long": {"slow", "with_a_node", "named[3]", "also[1]"},
+        "soak": {"whole[2]", "also[1]", "also[2]"},
+    }
 
 
-@pytest.mark.slow
+def test_a_marker_must_name_variants_that_exist(tmp_path):
+    done = run_pytest(tmp_path, '@mark.gate("3")\n@mark.parametrize("n", [1, 2])\ndef test_it(n): pass')
+    assert done.returncode
+    assert "a marker of test_it names no variant: ['3']" in done.stdout
+
+
 @pytest.mark.parametrize(
     ("text", "passes"),
     [
@@ -39,9 +78,42 @@ def test_the_lists_of_costly_tests_name_none_that_is_gone(line):
     ],
 )
 def test_a_skip_or_a_timeout_fails_the_run(tmp_path, text, passes):
-    (tmp_path / "test_one.py").write_text(f"import pytest, time\n{text}\n")
-    (tmp_path / "test_two.py").write_text("def test_it(): pass\n")
-    plugins = ["--disable-plugin-autoload", "-p", "pytest_timeout", "-p", "tests.harness.tiers"]
-    command = [sys.executable, "-m", "pytest", *plugins, "--no-skips", tmp_path]
-    done = subprocess.run(command, cwd=TESTS.parent, capture_output=True, text=True, check=False)
+    done = run_pytest(tmp_path, text, "--no-skips")
     assert (done.returncode == 0) == passes, done.stdout
+
+
+def test_a_run_that_is_out_of_time_names_its_test_and_leaves_no_process(tmp_path):
+    """The test itself sends the alarm, once it has started a process in a session of its own, as a node is."""
+    (tmp_path / "test_one.py").write_text(f"""
+import os, pathlib, signal, subprocess, time
+def test_quick(): pass
+def test_endless():
+    child = subprocess.Popen(["sleep", "60"], start_new_session=True)
+    pathlib.Path("{tmp_path}/pid").write_text(str(child.pid))
+    os.kill(os.getppid(), signal.SIGALRM)
+    time.sleep(60)
+""")
+    tests = [
+        "--disable-plugin-autoload",
+        "-p",
+        "tests.harness.costs",
+        f"--costs={tmp_path}/tests.tsv",
+        tmp_path,
+    ]
+    command = [
+        sys.executable,
+        ".ci/phase",
+        "--within",
+        "60",
+        "the run",
+        sys.executable,
+        "-m",
+        "pytest",
+        *tests,
+    ]
+    environment = {**os.environ, "PHASES": str(tmp_path)}
+    done = subprocess.run(command, cwd=PROJECT, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 124, done.stdout
+    phase, test = done.stderr.partition("These were running:")[2].strip().splitlines()
+    assert (phase, test.rpartition("::")[2]) == ("the run", "test_endless")
+    assert not Path("/proc", (tmp_path / "pid").read_text()).exists()
