@@ -96,6 +96,7 @@ def main():
         with suppress(KeyboardInterrupt):
             run(plan.runs_of(check.name for check in due))
     entries = JOURNAL.read()
+    print()
     for check in due:
         if entries[check.name]["state"] == FAILED:
             print(f"failed: {check.name}")
