@@ -5,7 +5,7 @@ into a ``terminal``, which has a fresh folder and its own network. ``test_pages`
 
 Pages run in one of three settings. Whatever else a page needs, it has to create itself.
 
-- ``test_postgresql_guides``: the pages of ``ON_POSTGRESQL`` start from ``ouro up --postgres-servers all``.
+- ``test_postgresql_guides``: the pages of ``ON_POSTGRESQL`` start from ``ouro up --postgres``.
 - ``test_three_machines``: that guide starts from four empty ``machines``.
 - ``test_commands``: all other pages start from ``ouro up`` and the README's table ``shop.orders``.
 
