@@ -57,7 +57,6 @@ OPTIONS_OF_OTHERS = {
     "--ouro-nodes",
     "--only",
     "--leaders",
-    "--all-serve",
     "--sizes",
     "--write",
     "--url",

@@ -22,6 +22,7 @@ from tests.manual.pages import ROOT, text_of
         "docs/internals/sql-indexes.md",
         "docs/internals/large-transactions.md",
         "docs/internals/plans.md",
+        "docs/internals/formats.md",
     ],
 )
 def test_the_design_names_files_that_are_there(page: str) -> None:
