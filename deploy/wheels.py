@@ -44,8 +44,6 @@ SOURCES: Final = (
 REQUIREMENTS: Final = [ROOT / "requirements" / name for name in ("runtime.txt", "wheels.txt")]
 EXTENSION: Final = "ourodb/postgres/extension/"
 EXTENSION_LIBRARY: Final = f"{EXTENSION}ourodb.so"
-FORMER_LIBRARY: Final = "ourodb/server/postgres/extension/ourodb.so"
-"""An empty file. A running node of 0.3.0 copies it before it starts the child that asks for a restart."""
 
 GLIBC: Final = (2, 28)
 """The wheels of rocksdict and cramjam need this one, so an older one would help no user."""
@@ -246,8 +244,6 @@ def build(target: Target) -> Path:
         shutil.copy(ROOT / name, folder / name)
     if extension := postgres_extension(target):
         shutil.copy(extension, folder / "src" / EXTENSION_LIBRARY)
-    (folder / "src" / FORMER_LIBRARY).parent.mkdir(exist_ok=True)
-    (folder / "src" / FORMER_LIBRARY).touch()
     command = (python, "-c", BACKEND, target.suffix, target.platform)
     log = folder / "log.txt"
     with log.open("w") as file:
@@ -274,7 +270,7 @@ def faults_of_wheel(wheel: Path, target: Target) -> Iterator[str]:
             if name in libraries or name == EXTENSION_LIBRARY:
                 faults = faults_of_library(archive.read(name), target, is_module=name != EXTENSION_LIBRARY)
                 yield from (f"{name} {fault}" for fault in faults)
-            elif name.endswith((".c", ".h", ".so")) and not name.startswith((EXTENSION, FORMER_LIBRARY)):
+            elif name.endswith((".c", ".h", ".so")) and not name.startswith(EXTENSION):
                 yield f"{name} doesn't belong there"
 
 

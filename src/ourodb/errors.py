@@ -51,13 +51,11 @@ class AddressOfDeadMember(ConfigurationProblem):
 
     Attributes:
         node: that member's number; the joining node can replace it.
-        knows_no_return: the cluster's version is too old for a replacement on the same ports.
     """
 
-    def __init__(self, text: str, node: int, *, knows_no_return: bool = False) -> None:
+    def __init__(self, text: str, node: int) -> None:
         super().__init__(text)
         self.node = node
-        self.knows_no_return = knows_no_return
 
 
 class PortTaken(ConfigurationProblem):

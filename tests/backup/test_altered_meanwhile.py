@@ -25,7 +25,7 @@ def test_rows_are_sent_again() -> None:
     ring.set_up("CREATE TABLE ks.t (k int PRIMARY KEY, v int, w int)")
     late = next(index for index in (2, 1) if not ring.node(index).metadata.leads)
     node = ring.node(late)
-    restoring = MergeReceiver(node, lambda level: [])
+    restoring = MergeReceiver(node)
     ring.lagging = {late}
     ring.done(0, "ALTER TABLE ks.t DROP w")
     table = node.view.schema.keyspaces["ks"].tables["t"]

@@ -33,7 +33,7 @@ ring = ring_fixture("CREATE TABLE ks.t (k int PRIMARY KEY, v int)", scope="modul
 
 
 def restoring(ring: Ring) -> MergeReceiver:
-    return MergeReceiver(ring.node(0), lambda level: [])
+    return MergeReceiver(ring.node(0))
 
 
 def sent(ring: Ring, *mutations: Mutation) -> dict[str, Any] | OuroError:

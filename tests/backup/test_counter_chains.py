@@ -113,7 +113,7 @@ class Counting(Cluster):
         return self.backups[name]
 
     def send(self, body: bytes) -> None:
-        restoring = MergeReceiver(self.node(0), lambda level: [])
+        restoring = MergeReceiver(self.node(0))
         assert "mutations" in self.outcome(lambda done: restoring.write_rows(body, done))
 
     def count_as_release_3(self, owner: bytes, rows: int) -> None:

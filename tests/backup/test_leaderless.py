@@ -28,17 +28,16 @@ ONE = (1).to_bytes(4, "big")
 ring = ring_fixture("CREATE TABLE ks.t (k int PRIMARY KEY, v int)", scope="module")
 
 
-def restoring(ring: Ring, *former: str) -> MergeReceiver:
-    """``former`` are members of an older version."""
-    return MergeReceiver(ring.node(0), lambda level: list(former))
+def restoring(ring: Ring) -> MergeReceiver:
+    return MergeReceiver(ring.node(0))
 
 
-def bring(ring: Ring, *former: str, check_only: bool = False) -> dict[str, Any] | OuroError:
+def bring(ring: Ring, *, check_only: bool = False) -> dict[str, Any] | OuroError:
     """Have a keyspace made as ``ks`` is, but with leaders, or find it there."""
     keyspace = replace(ring.node(0).view.schema.keyspaces["ks"], consistency=GLOBAL)
     heard: list[dict[str, Any] | OuroError] = []
     body = BringKeyspace(definition_of(keyspace, "led"), "QUORUM", add=True, check_only=check_only)
-    restoring(ring, *former).bring_keyspace(encode_keyspace(body), heard.append)
+    restoring(ring).bring_keyspace(encode_keyspace(body), heard.append)
     assert ring.world.run_until(lambda: bool(heard), 20)
     return heard[0]
 
@@ -74,13 +73,6 @@ def test_a_row_that_is_too_large_is_named(ring: Ring) -> None:
     refused = sent(ring, 5, bytes(limits.LED_CHANGE_BYTES_MAX))
     assert isinstance(refused, InvalidRequest)
     assert refused.message.startswith("led.t, k = 1: Cannot write ")
-
-
-def test_a_ring_that_is_being_upgraded(ring: Ring) -> None:
-    """Broken, a leader of the older version takes rows of a snapshot for the newest there are."""
-    refused = bring(ring, "10.0.0.7:7000", check_only=True)
-    assert isinstance(refused, InvalidRequest)
-    assert "upgrade 10.0.0.7:7000 first" in refused.message
 
 
 def test_a_snapshot_without_a_leader_says_so(ring: Ring) -> None:

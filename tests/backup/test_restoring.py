@@ -19,8 +19,6 @@ from ourodb.backup.load.messages import Begin, Begun, Roles
 from ourodb.backup.load.requests import begin, bring_roles
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
-from ourodb.cluster.gossip import features
-from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import ChangeAccess, RemoveMember
 from ourodb.cluster.metadata.history import keyspace_at
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
@@ -44,7 +42,6 @@ class Cluster(Ring):
 
     def __init__(self, nodes: int, consistency: str = GLOBAL) -> None:
         super().__init__(nodes)
-        assert self.world.run_until(lambda: not self.node(0).members_without(RELEASE_3), 10)
         self.backups: dict[str, Backup] = {}
         self.loaders = [Loader(self.node(index), self.backups) for index in range(nodes)]
         create(self, consistency) if nodes > 1 else self._create_alone(consistency)
@@ -150,7 +147,7 @@ def test_only_a_whole_keyspace_with_replace_loses_what_is_newer() -> None:
     with pytest.raises(InvalidRequest, match=r"has a table ks\.notes.*--replace"):
         ring.begin(backup.request(replace=False))
     epoch, check = node.view.epoch, msgspec.structs.replace(backup.request(), check_only=True)
-    assert ring.begin(check) == Begun(0, dropped=("ks.notes", "ks.others"), can_replay=True)
+    assert ring.begin(check) == Begun(0, dropped=("ks.notes", "ks.others"))
     assert node.view.epoch == epoch
     ring.done(0, "DROP TABLE ks.notes")
     ring.restore(backup.request(replace=False))
@@ -436,16 +433,3 @@ def test_a_replica_on_the_ring_that_lost_its_loaded_rows_is_repaired(monkeypatch
     assert ring.world.run_until(lambda: ring.node(2).repairs.progress.is_counted, 30)
     ring.run_for(5)
     assert ring.ids_here(2) == IDS
-
-
-def test_a_replay_waits_for_the_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An older node would drop the timeline from its view, and look for the log's end in the backup."""
-    ring = Cluster(1)
-    plain = ring.back_up().request()
-    wanted = msgspec.structs.replace(plain.keyspaces[0], timeline="0123abcd")
-    check = msgspec.structs.replace(plain, keyspaces=(wanted,), check_only=True)
-    assert ring.world.run_until(lambda: ring.node(0).view.supports(features.CHANGE_LOG), 10)
-    assert ring.begin(check).can_replay
-    monkeypatch.setattr(features, "CHANGE_LOG", features.NEWEST + 1)
-    assert "--backup" in str(ring.outcome(lambda done: begin(ring.node(0), check, done)))
-    assert ring.begin(plain).restore

@@ -57,7 +57,6 @@ def mutations_of(
     table: Table,
     records_max: int = 100,
     record_bytes_max: int = 1 << 20,
-    counted_in: int | None = None,
 ) -> list[Mutation]:
     """What a merge sends of these replicas, which it reads in short chunks."""
     keys = TableKeys(table)
@@ -68,7 +67,6 @@ def mutations_of(
             merge_mutations.mutations(
                 records,
                 table.incarnation,
-                counted_in=counted_in,
                 keys=keys,
                 record_bytes_max=record_bytes_max,
             )
@@ -356,8 +354,8 @@ def test_what_was_restored_and_what_was_counted_then_are_two() -> None:
     """
     first = counted(increment(None, NODE, 1, 10, 100), 10)
     again = merge(renamed_shards(first, 7), counted(increment(None, NODE, 1, 20, 3), 20))
-    records = [(TableKeys(COUNTERS).position([ONE]) + row_suffix(b""), again)]
-    (mutation,) = mutations_of([records], COUNTERS, counted_in=8)
+    records = [(TableKeys(COUNTERS).position([ONE]) + row_suffix(b""), renamed_shards(again, 8))]
+    (mutation,) = mutations_of([records], COUNTERS)
     ((_, arrived),) = mutation.writes
     assert total(value(arrived)) == (103).to_bytes(8, "big")
     assert len(value(arrived)) == 2 * SHARD_BYTES

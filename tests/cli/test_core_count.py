@@ -128,11 +128,11 @@ def test_by_default_a_folder_keeps_its_processes_whatever_the_options(folder: Pa
     assert served(tmp_path / "single").cores == 1
 
 
-def test_cores_share_the_memory_under_a_supervisor_of_any_release(folder: Path) -> None:
+def test_cores_share_the_memory(folder: Path) -> None:
     config = Config(data=str(folder), cores=4)
     plan = planned(config)
     layout.save(folder, plan)
     core = Config(data=str(folder / plan.nodes[1].name), memory_mb=4096)
     assert fitted(core).cache_mb == fitted(Config(data=str(folder / "other"), memory_mb=1024)).cache_mb
-    # An older release would refuse the option, and a snapshot would record it.
+    # A snapshot would record the option.
     assert "--processes" not in " ".join(Cores(config, plan, ())._arguments(plan.nodes[1]))

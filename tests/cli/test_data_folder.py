@@ -55,17 +55,17 @@ def test_a_node_is_found_wherever_it_listens_with_its_tls_and_secret(tmp_path: P
         other.stop()
 
 
-def test_a_node_of_an_older_release_is_asked_only_if_it_has_the_folder(tmp_path: Path) -> None:
+def test_a_node_without_a_contact_file_is_asked_only_if_it_has_the_folder(tmp_path: Path) -> None:
     """Such a node doesn't write down where it listens, so commands try the usual address."""
-    node = NodeProcess(tmp_path / "older").start()
+    node = NodeProcess(tmp_path / "node").start()
     try:
         (node.data / CONTACT).unlink()
         guess = Resident(node.data, node.host, node.port, node.admin_port, is_guessed=True)
         admin._check_guess(guess)
-        with pytest.raises(admin.AdminError, match=r"of an older version.*add --admin HOST:PORT"):
+        with pytest.raises(admin.AdminError, match=r"where it listens.*add --admin HOST:PORT"):
             admin._check_guess(replace(guess, data=tmp_path / "another"))
     finally:
         node.stop()
-    with pytest.raises(admin.AdminError, match="of an older version"):
+    with pytest.raises(admin.AdminError, match="where it listens"):
         admin._check_guess(guess)
     assert "doesn't run; start it" in refused(ouro("status", "--data", node.data, cwd=tmp_path))

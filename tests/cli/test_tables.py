@@ -137,7 +137,7 @@ def test_a_clock_that_is_far_off_is_told_in_seconds() -> None:
         status.rendered(report(member(1), member(2, skew_ms=-60_000.0), member(3, skew_ms=None)), 200), 200
     )
     assert "-60.0 s" in shown
-    # Nor has a node of an older release told its disk, memory and version.
+    # Nor has it told its disk, memory and version.
     assert shown.splitlines()[-1].split().count("?") == 1 + 3
 
 

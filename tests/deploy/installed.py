@@ -11,7 +11,6 @@ import subprocess
 import sys
 import tomllib
 from contextlib import closing
-from importlib.resources import files
 from pathlib import Path
 
 from ourodb import NOT_COMPILED
@@ -30,7 +29,6 @@ def main() -> None:
         file = Path(importlib.import_module(name).__file__ or "")
         assert file.is_relative_to(sys.prefix), file
         assert file.suffix == ".so", file
-    assert files("ourodb.server.postgres").joinpath("extension/ourodb.so").is_file(), "0.3.0 reads it"
     with cluster(nodes=1) as ring:
         (node,) = ring.nodes
         with closing(Client((node.address, node.port), timeout_s=120)) as client:

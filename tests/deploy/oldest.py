@@ -22,7 +22,7 @@ STATEMENTS = (
     "INSERT INTO ks.t (k, v) VALUES (1, 'one')",
     "INSERT INTO ks.t (k, v) VALUES (2, 'two')",
 )
-NOT_IMPORTED = ("ourodb.testing.plugin", "ourodb.sandbox")
+NOT_IMPORTED = ("ourodb.testing.plugin",)
 """The first needs pytest, and the second is a program."""
 
 

@@ -25,7 +25,7 @@ class Distant(Ring):
         self.done(0, f"CREATE KEYSPACE ks WITH {self.replication(1, int(is_on_both))}{kind}")
         for name in ["t", *[f"t{number}" for number in range(1, tables)]]:
             self.done(0, f"CREATE TABLE ks.{name} (k int, c int, v blob, PRIMARY KEY (k, c))")
-        assert self.world.run_until(lambda: self.node(1).peers.supports(features.RELEASE_4), 30)
+        assert self.world.run_until(lambda: self.node(1).view.feature_level == features.NEWEST, 30)
 
     def replication(self, *factors: int) -> str:
         named = [

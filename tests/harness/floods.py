@@ -37,7 +37,7 @@ class Flooded(Ring):
     def __init__(self, options: str = "", round_trip_ms: int = 40, rate: int | None = RATE) -> None:
         super().__init__(3, data_centers=3)
         self._keys = 0
-        assert self.world.run_until(lambda: self.node(0).peers.supports(features.RELEASE_4), 30)
+        assert self.world.run_until(lambda: self.node(0).view.feature_level == features.NEWEST, 30)
         replication = "{'class': 'NetworkTopologyStrategy', 'replication_factor': 1}"
         self.done(0, f"CREATE KEYSPACE ks WITH replication = {replication}{options}")
         self.done(0, "CREATE TABLE ks.t (k int PRIMARY KEY, v blob)")

@@ -11,7 +11,7 @@ import pytest
 from tests.harness.messages import encode_batch
 from tests.harness.virtual_ring import TIMEOUT_S, Ring
 
-from ourodb.cluster.gossip.features import RELEASE_3
+from ourodb.cluster.gossip.features import NEWEST
 from ourodb.cql.wire.client import ClientConnection
 from ourodb.cql.wire.client_messages import (
     Prepared,
@@ -33,10 +33,10 @@ def encoded(values: Iterable[Any]) -> list[Any]:
 
 
 def settled_ring(nodes: int, seed: int = 1) -> Ring:
-    """A ring whose nodes know that all of them take bundles."""
+    """A ring whose nodes have all applied the newest feature level."""
     ring = Ring(nodes, seed=seed)
     logs = [ring.node(index).metadata for index in range(nodes)]
-    assert ring.world.run_until(lambda: all(each.view.feature_level >= RELEASE_3 for each in logs), TIMEOUT_S)
+    assert ring.world.run_until(lambda: all(each.view.feature_level == NEWEST for each in logs), TIMEOUT_S)
     return ring
 
 

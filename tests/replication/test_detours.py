@@ -211,8 +211,7 @@ def test_what_a_relay_delivers_too_late_is_dropped(then: str) -> None:
     assert numbers.got == list(range(50, 100))
 
 
-def test_a_member_that_skips_the_verb_is_no_relay() -> None:
-    """As one of an older release does."""
+def test_a_member_that_no_relayed_message_reaches_is_no_relay() -> None:
     ring = Ring(4)
     ring.fate = lambda message: LOSE if (message.verb, message.receiver) == (Verb.RELAY, 2) else PASS
     ring.world.network.cut(CUT)

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from random import Random
 
-import msgspec
 import pytest
 from tests.harness.distant import LEADERS, MBIT, RING, Distant
 from tests.harness.variants import sampled
 from tests.harness.virtual_ring import LOSE, PASS, TWICE, Message
 
 from ourodb.base import limits
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
-from ourodb.replication.peers import Peers
 from ourodb.replication.ring.streaming.row_forwarder import RowForwarder
 
 pytestmark = pytest.mark.slow
@@ -95,17 +92,6 @@ def test_lost_and_repeated_messages_and_forgotten_streams_lose_no_row(
     ring.put([0], [*ring.mutations(range(100), 7), *ring.mutations(range(100, 105), 2, 300_000)])
     ring.link(100)
     copy(ring, lambda message: draw.choices([PASS, LOSE, TWICE], [100, 1, 5])[0])
-
-
-@both_kinds
-def test_before_release_4_no_request_has_a_turn(kind: str) -> None:
-    ring = Distant(kind, is_on_both=False)
-    ring.put([0], ring.mutations(range(20), 100, 500))
-    peers = ring.node(1).peers
-    peers.__class__ = type("Older", (Peers,), {"supports": lambda _, ability: ability <= features.RELEASE_3})
-    copy(ring)
-    asked = [one.body for one in ring.seen if one.verb in COPYING and not one.is_reply]
-    assert {msgspec.msgpack.decode(body)[-1] for body in asked} == {None}
 
 
 @both_kinds

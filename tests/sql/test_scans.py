@@ -134,23 +134,23 @@ def test_the_engine_gets_in_columns_what_others_get_in_rows(
         assert list(map(list, zip(*columns, strict=True))) == client.query(text)
 
 
-def test_an_older_node_that_sends_rows_reads_its_share(
+def test_a_node_that_sends_rows_reads_its_share(
     watched: Watched, node: NodeProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(codes, "IN_COLUMNS", "UNKNOWN_TO_THE_NODE")
-        older = NodeClient((node.host, node.port))
-    monkeypatch.setattr(watched.engine._connections, "others", lambda role: [older])
+        other = NodeClient((node.host, node.port))
+    monkeypatch.setattr(watched.engine._connections, "others", lambda role: [other])
     assert watched.number("SELECT sum(v + c) FROM t WHERE true") == sum(n + n % 3 for n in range(ROWS))
-    assert older.socket.fileno() >= 0, "the own node has read in its place"
-    older.close()
+    assert other.socket.fileno() >= 0, "the own node has read in its place"
+    other.close()
 
 
-def test_the_own_node_goes_on_where_an_older_one_met_too_many_tombstones(
+def test_the_own_node_goes_on_where_another_met_too_many_tombstones(
     watched: Watched, node: NodeProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    older = NodeClient((node.host, node.port))
-    look, pages = older._decode_page, []
+    other = NodeClient((node.host, node.port))
+    look, pages = other._decode_page, []
 
     def failing(*response: Any) -> Any:
         if pages:
@@ -158,8 +158,8 @@ def test_the_own_node_goes_on_where_an_older_one_met_too_many_tombstones(
         pages.append(look(*response))
         return pages[0]
 
-    monkeypatch.setattr(older, "_decode_page", failing)
-    monkeypatch.setattr(watched.engine._connections, "others", lambda role: [older])
+    monkeypatch.setattr(other, "_decode_page", failing)
+    monkeypatch.setattr(watched.engine._connections, "others", lambda role: [other])
     assert watched.number("SELECT count(up) FROM t WHERE v < 250") == 250
     assert pages[0].paging_state is not None
 

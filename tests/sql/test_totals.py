@@ -139,18 +139,18 @@ def test_totals_need_no_memory_for_rows(engine: Engine, monkeypatch: pytest.Monk
     assert "needs more than" in answer(engine, "SELECT sum(k + 0) FROM mixed t")
 
 
-def test_the_own_node_computes_the_share_of_an_older_one(
+def test_the_own_node_computes_the_share_of_one_that_refuses(
     engine: Engine, node: NodeProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     text = "SELECT count(*), sum(k), min(k) FROM mixed t"
     right = answer(engine, text)
-    newer, older = NodeClient((node.host, node.port)), NodeClient((node.host, node.port))
+    willing, refusing = NodeClient((node.host, node.port)), NodeClient((node.host, node.port))
 
     def refuse(statement: str) -> None:
         raise InvalidRequest("Unknown function 'sql sum'")
 
-    monkeypatch.setattr(older, "prepare", refuse)
-    monkeypatch.setattr(engine._connections, "others", lambda role: [newer, older])
+    monkeypatch.setattr(refusing, "prepare", refuse)
+    monkeypatch.setattr(engine._connections, "others", lambda role: [willing, refusing])
     assert answer(engine, text) == right
 
 

@@ -32,39 +32,17 @@ def upload_client(addresses: Sequence[str], first: int = 0, retry_timeout_s: flo
     )
 
 
-def lineage_of(client: AdminClient) -> Lineage | None:
-    """The cluster's lineage; None if the node is of an older release. Raises AdminError."""
-    try:
-        return msgspec.convert(client.call("/backup/lineage", {}), Lineage)
-    except AdminError as error:
-        if error.status == 404:
-            return None
-        raise
+def lineage_of(client: AdminClient) -> Lineage:
+    """The cluster's lineage. Raises AdminError."""
+    return msgspec.convert(client.call("/backup/lineage", {}), Lineage)
 
 
 def last_restored(client: AdminClient) -> tuple[str, ...]:
     """As ``restored`` of ``publication.check_may_take_over``. Raises AdminError."""
     last = client.call("/restore/state", {}).get("last")
     names = tuple(one["backup"] for one in last["keyspaces"]) if last and not last.get("error") else ()
-    try:
-        promoted = client.call("/promote")["last"]
-    except AdminError as error:
-        if error.status == 404:
-            return names
-        raise
+    promoted = client.call("/promote")["last"]
     return (*names, promoted["parent"]) if promoted and promoted["parent"] else names
-
-
-def check_encrypts(client: AdminClient) -> None:
-    """Raises AdminError unless all nodes know encrypted backups."""
-    try:
-        client.call("/backup/encryption", {})
-    except AdminError as error:
-        if error.status == 404:
-            raise AdminError(
-                f"the node at {client.address} is of a version without encrypted backups; upgrade all nodes"
-            ) from error
-        raise
 
 
 def answering(addresses: Sequence[str], warnings: list[str]) -> dict[str, Mapping[str, Any]]:

@@ -3,8 +3,8 @@
 The kernel sends such a child the signal when its parent ends, however it ends. To be exact, when the *thread* ends that
 started the child, so that thread must last.
 
-An upgrade replaces the files under a running node, whose children then run the next release. So each release keeps the
-entry points of the last, and what their parents send them (``tests/node/compat/test_replaced_files.py``).
+An upgrade replaces the files under a running node, whose children then run the next release. So this command
+line is the same in all releases.
 
 Source: the Linux manual's PR_SET_PDEATHSIG(2const).
 """

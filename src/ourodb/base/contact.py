@@ -4,7 +4,7 @@ The node writes it at each start, and keeps a lock on it while it runs. A comman
 addresses are this node's now, and not those of another cluster that has taken the ports since. The lock is POSIX's, so
 the processes that a node starts don't inherit it.
 
-A node of an older release writes no such file; the lock that RocksDB keeps on its store tells whether it runs.
+A node on a full disk may have no such file; then the lock that RocksDB keeps on its store tells whether it runs.
 """
 
 from __future__ import annotations

@@ -95,10 +95,7 @@ def _check_guess(node: Resident) -> None:
             return
     except NoAnswerError:
         pass
-    raise AdminError(
-        f"the node in {shown(node.data)} is of an older version, which doesn't say where it listens; add"
-        " --admin HOST:PORT"
-    )
+    raise AdminError(f"the node in {shown(node.data)} doesn't say where it listens; add --admin HOST:PORT")
 
 
 def tell_which(what: str) -> None:

@@ -101,7 +101,7 @@ class AdminPorts:
                             say(f"left out, without cdc = true: {table}")
 
     def _ask(self, query: dict[str, str]) -> dict[str, Any]:
-        """The answer of the first node that gives one; another may be down, or of an older release."""
+        """The answer of the first node that gives one; another may be down."""
         refusal = None
         for address in self.addresses:
             try:
@@ -127,6 +127,4 @@ def _meant(written: str, keyspace: str, tables: Sequence[str]) -> str:
 def _problem(address: str, error: AdminError) -> FollowProblem:
     if error.status >= 500:
         return Away(f"{address}: {error}")
-    if str(error).endswith("404 Not Found"):
-        return FollowProblem(f"{address} has no change feed (404 Not Found); is its release too old?")
     return Away(str(error)) if error.is_temporary else FollowProblem(str(error))

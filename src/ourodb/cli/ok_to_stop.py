@@ -61,11 +61,10 @@ def ok_to_stop(
 
 
 def _own_members(status: Reply, named: Mapping[str, str]) -> list[int]:
-    """Return the node that was asked, and its other cores. An older node names none, so its whole machine counts."""
+    """Return the node that was asked, and its other cores."""
     if len({one["host"] for one in status["members"] if one["address"] in named}) > 1:
         raise AdminError("this folder has several nodes; say which one is to stop, as in: ouro ok-to-stop 2")
-    own = [str(one["id"]) for one in status["members"] if one["is_this_node"]]
-    return sorted(status.get("cores") or _named_members(status, own, named))
+    return sorted(status["cores"])
 
 
 def _named_members(status: Reply, nodes: Sequence[str], named: Mapping[str, str]) -> list[int]:

@@ -19,14 +19,11 @@ from itertools import count
 from pathlib import Path
 from typing import Final, NoReturn
 
-from ourodb.config import CORES_VARIABLE, Config
+from ourodb.config import CORES_VARIABLE
 from ourodb.errors import AddressOfDeadMember, ConfigurationProblem, StoreError
 
 EMPTYING: Final = "emptying"
 """The marker file, in the data folder."""
-
-PORT_OFFSET: Final = 100
-"""The offset from a node's usual ports to the temporary ones that it uses until it has joined."""
 
 
 def keep(folder: Path) -> Path:
@@ -102,7 +99,7 @@ def wait_until_stopped() -> NoReturn:
         signal.pause()
 
 
-def advice(problem: AddressOfDeadMember, arguments: Sequence[str], config: Config) -> str:
+def advice(problem: AddressOfDeadMember, arguments: Sequence[str]) -> str:
     """What went wrong, and the whole command line by which the node joins.
 
     Args:
@@ -113,20 +110,7 @@ def advice(problem: AddressOfDeadMember, arguments: Sequence[str], config: Confi
     if parent is not None:
         # Each of the machine's members is another number.
         return f"{problem}:\n    {parent} --take-back on"
-    if not problem.knows_no_return:
-        return f"{problem}:\n    {_command(replacing)}"
-    ports = (("--peer-port", config.peer_port), ("--cql-port", config.cql_port))
-    temporary = [word for option, port in ports for word in (option, str(_temporary(port)))]
-    return (
-        f"{problem}. Upgrade one of them, name it with --join, and start this node with:\n"
-        f"    {_command(replacing)}\n"
-        "Or let it join at other ports, and start it as usual once `ouro status` shows that it owns its share:\n"
-        f"    {_command([*replacing, *temporary])}"
-    )
-
-
-def _temporary(port: int) -> int:
-    return port + PORT_OFFSET if port + PORT_OFFSET < 65536 else port - PORT_OFFSET
+    return f"{problem}:\n    {_command(replacing)}"
 
 
 def _command(arguments: Sequence[str]) -> str:

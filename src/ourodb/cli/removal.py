@@ -118,8 +118,7 @@ def leave(
     path = "/remove" if is_dead else "/decommission"
     asked: dict[str, Any] = {"force": True} if is_forced else {}
     if nodes:
-        # One that runs an earlier version knows no others.
-        asked |= {"node": nodes[0]} if len(nodes) == 1 else {"nodes": nodes}
+        asked["nodes"] = nodes
     own = [] if is_dead else _asked_leaver(client, nodes)
     try:
         answer = client.change(path, asked)

@@ -99,7 +99,7 @@ def serve(arguments: Sequence[str]) -> int:
             _load_log()
             return _run(config, arguments)
     except AddressOfDeadMember as problem:
-        say(f"ouro serve: {rejoin.advice(problem, arguments, config)}", sys.stderr)
+        say(f"ouro serve: {rejoin.advice(problem, arguments)}", sys.stderr)
         return CANT_START
     except PortTaken as problem:
         from ourodb.client.local.ring import ring_that_listens

@@ -22,7 +22,6 @@ from ourodb.client.local import layout
 from ourodb.client.local.ring import ring_around, shown
 
 REQUEST_SECONDS_MAX = 3600
-TOO_OLD = "its version can't do that; delete the folder in its data folder's snapshots"
 
 
 class Nodes(NamedTuple):
@@ -93,7 +92,7 @@ def _each(addresses: Sequence[str], path: str, body: Mapping[str, Any] | None) -
     outcomes = call_all(addresses, path, body, timeout_s=REQUEST_SECONDS_MAX)
     for address, one in outcomes.items():
         if isinstance(one, AdminError):
-            sys.stderr.write(f"ouro: {address}: {TOO_OLD if one.status == 404 else one}\n")
+            sys.stderr.write(f"ouro: {address}: {one}\n")
     return {address: one for address, one in outcomes.items() if isinstance(one, dict)}
 
 

@@ -70,7 +70,6 @@ def status(
     client = client_of(admin, data)
     report = client.ask("/status", asked)
     if "postgres" in report:
-        # A node of 0.3.0 refuses.
         with suppress(AdminError):
             report["postgres"]["old_format"] = client.ask("/old-tables")
             live = client.ask("/overview").get("postgres", {})
@@ -78,7 +77,6 @@ def status(
         if keys:
             report["postgres"] |= client.ask("/hot-rows")
     if any(member.get("is_compiled") is False for member in report["members"]):
-        # A node of 0.4.0 refuses.
         with suppress(AdminError):
             report["uncompiled"] = client.ask("/uncompiled")["nodes"]
     return print_report(report, partial(rendered, names=names(admin, data)), as_json=as_json)
@@ -148,9 +146,6 @@ def _attention(report: Mapping[str, Any]) -> list[Text]:
     said = {text for item in items for text in item["texts"]}
     healing = report.get("healing", {"nodes": (), "is_paused": False})
     others = list(report["warnings"])
-    if "attention" not in report:
-        # The node is of an older release.
-        others += [node["text"] for node in healing["nodes"]]
     if healing["is_paused"] and not healing["nodes"]:
         others.append("healing is paused (ouro heal --resume)")
     return [*lines, *(news(text) for text in others if text not in said)]
@@ -245,14 +240,12 @@ def format_rising_keys(report: Mapping[str, Any]) -> list[str]:
 def format_old_indexes(report: Mapping[str, Any]) -> list[str]:
     """Name the indexes that older releases left unused or slow, by their kinds, and the statement that mends one."""
     old = report.get("postgres", {}).get("old_format") or {}
-    groups: dict[tuple[str, str, bool], list[Mapping[str, Any]]] = {}
+    groups: dict[tuple[str, str], list[Mapping[str, Any]]] = {}
     for one in old.get("indexes", ()):
-        # Nodes of 0.4.0 list only GIN indexes, and only their names.
-        kind, statement = one.get("kind", "GIN"), one.get("statement", "REINDEX INDEX CONCURRENTLY")
-        groups.setdefault((kind, statement, one.get("awaits_upgrade", old["awaits_upgrade"])), []).append(one)
+        groups.setdefault((one["kind"], one["statement"]), []).append(one)
     lines = []
-    for (kind, statement, awaits_upgrade), indexes in sorted(groups.items()):
-        listed, advice = _listed_with_remedy(indexes, statement, awaits_upgrade)
+    for (kind, statement), indexes in sorted(groups.items()):
+        listed, advice = _listed_with_remedy(indexes, statement)
         if kind == "range":
             lines += [
                 f"GiST indexes on ranges in the old format, which some searches read whole: {listed}",
@@ -274,12 +267,12 @@ def format_old_indexes(report: Mapping[str, Any]) -> list[str]:
 def format_unordered(report: Mapping[str, Any]) -> list[str]:
     """Name the B-trees that older releases stored without an order, and the statement that gives one its order."""
     old = report.get("postgres", {}).get("old_format") or {}
-    groups: dict[tuple[str, bool], list[Mapping[str, Any]]] = {}
+    groups: dict[str, list[Mapping[str, Any]]] = {}
     for one in old.get("unordered", ()):
-        groups.setdefault((one["statement"], one["awaits_upgrade"]), []).append(one)
+        groups.setdefault(one["statement"], []).append(one)
     lines = []
-    for (statement, awaits_upgrade), indexes in groups.items():
-        listed, advice = _listed_with_remedy(indexes, statement, awaits_upgrade)
+    for statement, indexes in groups.items():
+        listed, advice = _listed_with_remedy(indexes, statement)
         lines += [
             f"B-trees in the old format, which serve no ranges and no order: {listed}",
             _conversion(advice, statement),
@@ -293,10 +286,9 @@ def format_old_objects(report: Mapping[str, Any]) -> list[str]:
     if not databases:
         return []
     listed = _first_few([quoted(one["database"]) for one in databases])
-    when = "Once the upgrade is finished, connect" if databases[0]["awaits_upgrade"] else "Connect"
     return [
         f"Databases with large objects in the old format, which each server copies at its start: {listed}",
-        f"{when} to each; that migrates its objects while the application goes on",
+        "Connect to each; that migrates its objects while the application goes on",
     ]
 
 
@@ -311,17 +303,14 @@ def _conversion(advice: str, statement: str) -> str:
     return f"{advice} converts one, and locks its table meanwhile"
 
 
-def _listed_with_remedy(
-    relations: Sequence[Mapping[str, Any]], statement: str, awaits_upgrade: bool
-) -> tuple[str, str]:
+def _listed_with_remedy(relations: Sequence[Mapping[str, Any]], statement: str) -> tuple[str, str]:
     listed = _first_few([full_name(one) for one in relations])
     database, schema, name = (quoted(relations[0][part]) for part in ("database", "schema", "name"))
-    when = "Once the upgrade is finished, in" if awaits_upgrade else "In"
-    return listed, f"{when} database {database}, `{statement} {schema}.{name}`"
+    return listed, f"In database {database}, `{statement} {schema}.{name}`"
 
 
 def format_compiling(report: Mapping[str, Any]) -> list[str]:
-    """Name the nodes that aren't compiled, and their commands. Nodes of older releases tell less, or nothing."""
+    """Name the nodes that aren't compiled, and their commands."""
     members = report["members"]
     by_node = {one["node"]: one for one in report.get("uncompiled", ())}
     slow = [member["id"] for member in members if member.get("is_compiled") is False]
@@ -420,10 +409,6 @@ def format_move(move: Mapping[str, Any]) -> str:
     if left:
         line += f"; {left} {'range' if left == 1 else 'ranges'} with leaders to go"
     return f"{line}; waits: {waits}" if waits else line
-
-
-told = format_move
-"""The name by which released demos import it."""
 
 
 def _tables(report: Mapping[str, Any], columns: int, names: Mapping[str, str]) -> list[RenderableType]:

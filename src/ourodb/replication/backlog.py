@@ -1,7 +1,7 @@
 """Measures the bytes that wait for a link, so that a node refuses the writes that would time out behind them.
 
 They wait in the node, in both kernels and in routers, so only the peer can tell how far it has read. A busy DATA lane
-carries a *beacon* now and then: a PING with the number of bytes sent before it, which every release echoes on the
+carries a *beacon* now and then: a PING with the number of bytes sent before it, which the peer echoes on the
 URGENT lane. An idle lane has none.
 
 **The rate.** While beacons queue behind each other, the pace of their echoes is the link's rate. The link is

@@ -46,7 +46,7 @@ class Changes(msgspec.Struct, array_like=True):
         bound: the last stamp when the request arrived. A later cursor of this index that has reached it is behind all
             writes up to then, and so is any answer without ``has_more``.
         epoch: how far the node has applied the metadata log; no named write had a later schema.
-        purged: no entry of the purge has a later stamp. Only in answers that skip all; None from release 3.
+        purged: no entry of the purge has a later stamp. Only in answers that skip all.
         has_cleared: the node has dropped the rows under a deletion among ``changes``, so its purge won't name them.
     """
 
@@ -57,7 +57,7 @@ class Changes(msgspec.Struct, array_like=True):
     whole_since_us: int = 0
     bound: int = 0
     epoch: int = 0
-    purged: int | None = None
+    purged: int = 0
     has_cleared: bool = False
 
 

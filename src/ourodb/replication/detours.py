@@ -15,8 +15,6 @@ relay reached it first: in a rolling restart the relay stops next, and would tak
 The target drops a message if the origin has since used a later ticket or the direct link, or if the ticket is from
 another process. Only the last messages of the connection that broke may arrive after later ones.
 
-An older release skips RELAY, so it is neither a relay nor a target.
-
 Source: Andersen et al. 2001, "Resilient Overlay Networks"; Alfatafta et al. 2020, "Toward a Generic Fault Tolerance
 Technique for Partial Network Partitioning".
 """

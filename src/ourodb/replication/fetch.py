@@ -24,7 +24,6 @@ from ourodb.base import limits
 from ourodb.base.ports import DATA as DATA_LANE
 from ourodb.base.ports import NodeId
 from ourodb.base.time_slices import SlicedWork, finish
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import FAILED
 from ourodb.cql.schema.tombstone_gc import comparable_s
 from ourodb.errors import OuroError, Outdated, ReadFailure, ReadTimeout, RequestError
@@ -366,8 +365,7 @@ class Fetch:
         is_large = len(partitions) == 1 and len(partitions[0].writes) > ELEMENTS_AT_ONCE
         if not is_large and not self._reads_side_by_side():
             return None
-        is_fast = self._context.peers.supports(features.FAST_DIGESTS)
-        return (yield from true_digesting(self.command, chunk, is_fast))
+        return (yield from true_digesting(self.command, chunk))
 
     def _is_wanted(self, node: NodeId, tries: int) -> bool:
         """Whether the fetch still waits for a reply that took several time slices."""
@@ -582,8 +580,7 @@ class Fetch:
             chunk = self._chunk_of(node)
             if chunk is None:
                 return None
-            is_fast = self._context.peers.supports(features.FAST_DIGESTS)
-            digests.append(finish(true_digesting(self.command, chunk, is_fast)))
+            digests.append(finish(true_digesting(self.command, chunk)))
         return all(found == digests[0] for found in digests)
 
     def _are_equal(self) -> bool:

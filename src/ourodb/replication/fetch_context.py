@@ -26,7 +26,6 @@ class FetchContext:
         repairs: replicas that were sent what they lacked, counted.
         mismatches: fetches whose replicas differed, counted.
         speculations: replicas asked because others were slow, counted.
-        reads_named: all members can read rows of several partitions by name.
     """
 
     def __init__(
@@ -53,7 +52,6 @@ class FetchContext:
         self.observe_us = observe_us
         self.places = ReadPermits(limits.LARGE_READS_MAX, peers.later)
         self.surveys = Surveys(peers, writes)
-        self.reads_named = False
         self.repairs = 0
         self.mismatches = 0
         self.speculations = 0

@@ -27,7 +27,7 @@ REVERSE: Final = 0x02
 LAST_NAMES: Final = 0x04
 """Of a READ_RANGE: only which partitions are the last ones, the very last first."""
 WITHOUT_LIMITS: Final = 0x08
-"""Of a READ_RANGE: a row may have any number of dead elements. Only from RELEASE_3 on."""
+"""Of a READ_RANGE: a row may have any number of dead elements."""
 
 _REASON = struct.Struct(">H")
 
@@ -150,7 +150,7 @@ class SlicesRead(msgspec.Struct, array_like=True):
     at_us: int = 0
     totals: Totals | None = None
     reading: int = 0
-    """``SlicesCommand.reading``; older releases skip it."""
+    """``SlicesCommand.reading``."""
 
 
 class RangeRead(msgspec.Struct, array_like=True):
@@ -176,7 +176,7 @@ class RangeRead(msgspec.Struct, array_like=True):
     """Return only these rows: (position, clustering keys), all sorted."""
     totals: Totals | None = None
     reading: int = 0
-    """``SlicesCommand.reading``; older releases skip it."""
+    """``SlicesCommand.reading``."""
 
 
 encode = msgspec.msgpack.Encoder().encode

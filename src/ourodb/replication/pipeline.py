@@ -9,8 +9,6 @@ repeated message, or a source that has forgotten the stream, costs time and noth
 A request reserves the bytes that its reply is likely to have, until the reader has written them. The first one reserves
 few, so that many empty streams end in one round trip. The source holds back a reply of more than twice the reserved
 bytes, and names its size. That bounds the bytes on the link and in memory, whatever the sizes of the rows.
-
-Until the cluster has ``RELEASE_4``, a stream has one request in flight.
 """
 
 from __future__ import annotations
@@ -27,7 +25,6 @@ from msgspec import structs
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.replication import single_request
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.single_request import PeerReply, Silence
@@ -57,7 +54,7 @@ class Turn(msgspec.Struct, array_like=True, frozen=True):
 
 
 class _Reply(msgspec.Struct, array_like=True, frozen=True):
-    """The reply to a request with a ``Turn``.
+    """The reply to a request.
 
     Attributes:
         question: encoded; empty if the stream has ended, or the source doesn't know it.
@@ -98,8 +95,7 @@ class Cursors(Generic[Q]):
             answer: given a question and the bytes of a chunk, returns the answer and the next question. If it raises,
                 the stream ends.
         """
-        if turn is None:
-            return answer(question, limits.STREAM_CHUNK_BYTES_MAX)[0]
+        assert turn is not None, "a pipeline has sent the request"
         key = node, turn.stream
         cursor = self._cursors.pop(key, None)
         if turn.is_first:
@@ -143,7 +139,7 @@ class _Request:
 
     window: Window
     reservation: Reservation
-    turn: Turn | None
+    turn: Turn
     reply: _Reply | str | Silence | None = None
     arrived_ms: int = 0
     is_dropped: bool = False
@@ -236,28 +232,21 @@ class Pipeline:
             return
         assert self._question is not None
         peers, window = self._shared.peers, self._shared.windows.of(self._node)
-        turn = None
-        if peers.supports(features.STREAM_WINDOWS):
-            chunk_bytes = min(self._chunk_bytes, window.chunk_bytes)
-            size = max(chunk_bytes, self._reply_bytes, limits.STREAM_FIRST_BYTES)
-            turn = Turn(number, self._is_first, chunk_bytes, 2 * size)
-        else:
-            size = max(self._reply_bytes, window.chunk_bytes // 2)
+        chunk_bytes = min(self._chunk_bytes, window.chunk_bytes)
+        size = max(chunk_bytes, self._reply_bytes, limits.STREAM_FIRST_BYTES)
+        turn = Turn(number, self._is_first, chunk_bytes, 2 * size)
         self._is_first = self._is_queued = False
         request = _Request(window, window.reserve(size), turn)
         self._requests.append(request)
         body = _encode(structs.replace(self._question, turn=turn))
-        heard = partial(self._heard, request, body)
+        heard = partial(self._heard, request)
         if not single_request.ask(peers, RequestClass.STREAM, self._node, self._shared.verb, body, heard):
             self._depth = 0
             peers.later(partial(heard, "it can't be reached"))
         self._queue()
 
-    def _heard(self, request: _Request, body: bytes, heard: PeerReply) -> None:
-        if not isinstance(heard, bytes):
-            request.reply = heard
-        else:
-            request.reply = _Reply(body, heard, len(heard)) if request.turn is None else _decode_reply(heard)
+    def _heard(self, request: _Request, heard: PeerReply) -> None:
+        request.reply = _decode_reply(heard) if isinstance(heard, bytes) else heard
         request.arrived_ms = self._shared.peers.now_ms()
         if request.is_dropped:
             request.end(request.arrived_ms)
@@ -268,10 +257,10 @@ class Pipeline:
             self._depth = 0
         self._resume()
 
-    def _expect_after(self, reply: _Reply, turn: Turn | None) -> None:
+    def _expect_after(self, reply: _Reply, turn: Turn) -> None:
         """Size the next requests by a reply."""
         self._reply_bytes = reply.size
-        if turn is None or not reply.has_more:
+        if not reply.has_more:
             self._depth = 0
         elif reply.answer is not None and self._depth:
             self._depth = min(self._depth + 1, limits.STREAM_REQUESTS_MAX)

@@ -79,7 +79,7 @@ class Surveys:
         return {Verb.SURVEY: self._on_request}
 
     def start(self, node: NodeId, request: SurveyRequest) -> Survey:
-        """Have a replica survey its rows; it may be this node. Another one needs ``RELEASE_4``."""
+        """Have a replica survey its rows; it may be this node."""
         survey = Survey()
         # The class of writes has the shortest timeout, and the read can do without the cuts.
         if node == self._peers.me:

@@ -99,7 +99,6 @@ ROUTES: Mapping[str, list[str]] = {
     "POST /backup/alive": RULES,
     "POST /backup/probe": RULES,
     "POST /backup/lineage": RULES,
-    "POST /backup/encryption": RULES,
     "GET /backup/file": RULES,
     "POST /promote": RULES,
     "POST /restore/begin": RULES,

@@ -15,7 +15,6 @@ from cassandra.cluster import Cluster, NoHostAvailable
 from tests.cql.auth.conftest import SUPERUSER, add_superuser
 from tests.cql.auth.logins import asked, basic, logged_in
 from tests.harness.nodes import NodeProcess
-from tests.harness.released import RELEASE_2, sources
 
 from ourodb.cql.auth.demands import is_as_before, lacking
 
@@ -29,10 +28,9 @@ def make(tmp_path: Path) -> Iterator[Make]:
     """A node on an address of its own; all that are made are of one ring."""
     made: list[NodeProcess] = []
 
-    def make(*options: str, released: str = "") -> NodeProcess:
+    def make(*options: str) -> NodeProcess:
         name = f"n{len(made) + 1}"
         joins = [f"--join={made[0].address}", f"--secret=@{made[0].data / 'secret'}"] if made else []
-        old = {"PYTHONPATH": str(sources(tmp_path / "released", released))} if released else None
         node = NodeProcess(
             tmp_path / name,
             *joins,
@@ -40,7 +38,6 @@ def make(tmp_path: Path) -> Iterator[Make]:
             f"--host-id={name}",
             *options,
             host=f"127.0.71.{len(made) + 1}",
-            environment=old,
         )
         made.append(node)
         return node
@@ -122,24 +119,6 @@ def test_the_first_of_a_ring_that_is_started_again(make: Make) -> None:
 )
 def test_a_node_that_hears_of_nobody_goes_on_as_before(asked: str | None, is_same: bool) -> None:
     assert is_as_before("nothing", asked) is is_same
-
-
-def test_a_ring_of_the_last_release_that_asks(make: Make) -> None:
-    """Its nodes don't say by gossip what they ask for."""
-    first = make("--auth=password", released=RELEASE_2).start()
-    add_superuser(first)
-    with pytest.raises(RuntimeError, match=r"(?s)ended with 2.*--auth password"):
-        make().start()
-    # It has joined, and serves once it asks, too.
-    late = make("--auth=password").start()
-    with logged_in(late, *SUPERUSER) as session:
-        assert len(list(session.execute("SELECT peer FROM system.peers_v2"))) >= 1
-
-
-def test_a_ring_of_the_last_release_that_asks_nobody(make: Make) -> None:
-    first = make(released=RELEASE_2).start()
-    add_superuser(first)
-    assert serves_anybody(make().start())
 
 
 @pytest.mark.parametrize(

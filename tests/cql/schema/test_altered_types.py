@@ -12,6 +12,7 @@ import pytest
 from tests.harness.virtual_ring import LOSE, PASS, Ring
 
 from ourodb.cluster.peer.messages import Verb
+from ourodb.cql.schema.changes import AddField
 from ourodb.cql.types import INT, TEXT, SetType, TupleType, UserType
 from ourodb.cql.wire.codes import Consistency
 from ourodb.node.compat.release_1.old_keys import LOOK_EVERY_MS
@@ -104,10 +105,19 @@ def test_replica_that_missed_writes_is_given_them(ring: Ring) -> None:
     check(ring)
 
 
-def test_type_is_altered_beside_a_node_of_the_first_release(ring: Ring) -> None:
-    """Nobody can leave keys as they were, as that one doesn't; so all spell them anew."""
-    ring.node(0).processor.compiler.members_without = lambda level: ["10.0.0.2:7000"]
-    ring.done(0, "ALTER TYPE ks.part ADD colour text")
+def alter_as_the_first_release(ring: Ring) -> None:
+    """Log the entry that 0.1.0 wrote for ``ALTER TYPE ks.part ADD colour text``."""
+    outcomes = []
+    change = AddField("ks", "part", "colour", "text", keeps_keys=False)
+    ring.node(0).metadata.submit(change, outcomes.append)
+    ring.run_for(1)
+    (outcome,) = outcomes
+    assert not isinstance(outcome, Exception)
+
+
+def test_an_entry_of_the_first_release_has_keys_spelled_anew(ring: Ring) -> None:
+    """A node that lags applies such entries after its upgrade."""
+    alter_as_the_first_release(ring)
     assert key_fields(ring) == {}
     change(ring)
     check(ring)
@@ -120,9 +130,7 @@ def test_what_a_node_of_the_first_release_sent_is_found_once_none_is_left(ring: 
     schema = ring.node(0).view.schema
     before = schema.table("ks", "t")
     assert before is not None
-    for index in range(3):
-        ring.node(index).processor.compiler.members_without = lambda level: ["10.0.0.2:7000"]
-    ring.done(0, "ALTER TYPE ks.part ADD colour text")
+    alter_as_the_first_release(ring)
     change(ring)
     # It has missed the change, and gives a replica what it takes for a repair.
     rows_of_before = ring.node(1).rows.of(before)

@@ -6,13 +6,11 @@ import pytest
 from cassandra.metadata import SchemaParserV4
 from tests.cql.schema.script import SIMPLE, Connection, Script, described
 
-from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cql.schema.model import Schema, TableOptions, frozen_map
 from ourodb.cql.schema.snapshot import decode_schema, encode_schema
 from ourodb.cql.schema.system import initial_schema
 from ourodb.cql.schema.tombstone_gc import comparable_s, is_compared, mode_of
 from ourodb.errors import ConfigurationException, CqlSyntaxError
-from ourodb.query.session.changes import level_of
 
 THREE = "{'class': 'SimpleStrategy', 'replication_factor': 3}"
 
@@ -111,12 +109,3 @@ def test_what_holds_follows_the_copies_of_the_keyspace() -> None:
     assert not is_compared(led.schema.keyspaces["app"]), "their log makes copies equal"
     assert comparable_s(repair) == TableOptions().gc_grace_seconds
     assert comparable_s(TableOptions(tombstone_gc=frozen_map({"mode": "immediate"}))) == 0
-
-
-def test_all_members_must_know_it() -> None:
-    def step(statement: str) -> int:
-        return level_of(made("CREATE TABLE s (k int PRIMARY KEY)", statement).changes[-1])[0]
-
-    for statement in ("ALTER TABLE s", "CREATE TABLE t (k int PRIMARY KEY)", "CREATE TABLE t LIKE s"):
-        assert step(f"{statement} WITH tombstone_gc = {{'mode': 'timeout'}}") == RELEASE_3
-    assert step("ALTER TABLE s WITH comment = 'c'") == 0

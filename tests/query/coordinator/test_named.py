@@ -54,7 +54,6 @@ def taken(net: Net, rows: Iterable[LiveRow | Pause]) -> list[tuple[object, ...]]
 
 
 def named(node: Node, level: int = Consistency.QUORUM) -> NamedRows:
-    node.fetches.reads_named = True
     return NamedRows(node.replicated(level), is_here=False)
 
 
@@ -134,13 +133,3 @@ def test_rows_in_the_order_of_their_keys_have_their_partition_in_common() -> Non
             found += 1
             row.partition.done = True
     assert found == 100
-
-
-def test_as_long_as_a_member_lacks_the_message_each_is_read_by_itself() -> None:
-    net, names = filled(PLAIN)
-    node = net.nodes[NodeId(1)]
-    rows = named(node)
-    node.fetches.reads_named = False
-    found = taken(net, rows.read(names[:30], NOW_S, node.rows.watch()))
-    assert [(position, key) for position, key, _, _ in found] == names[:30]
-    assert sum(each.heard for each in net.nodes.values()) >= 30

@@ -20,7 +20,7 @@ from ourodb.errors import InvalidRequest, ReadFailure
 from ourodb.query.coordinator.paging import INVALID, PagingSeal, PagingState
 
 BLOBS = table([("p", INT)], [("c", INT, False)], [], [("v", TEXT)], 1700)
-STATEMENT, TABLE = b"statemen", b"of table"
+TABLE = b"of table"
 
 states = st.builds(
     PagingState,
@@ -36,39 +36,32 @@ states = st.builds(
 
 @given(states)
 def test_what_is_sealed_can_be_opened(state: PagingState) -> None:
-    assert SEAL.open(SEAL.seal(state, STATEMENT, TABLE), STATEMENT, TABLE) == state
-    assert SEAL.open(SEAL.seal(state, STATEMENT, TABLE), b"another!", TABLE) == state
+    assert SEAL.open(SEAL.seal(state, TABLE), TABLE) == state
 
 
 @given(states, st.data())
 def test_a_changed_byte_is_seen(state: PagingState, data: st.DataObject) -> None:
-    sealed = bytearray(SEAL.seal(state, STATEMENT, TABLE))
+    sealed = bytearray(SEAL.seal(state, TABLE))
     sealed[data.draw(st.integers(0, len(sealed) - 1))] ^= data.draw(st.integers(1, 255))
     with pytest.raises(InvalidRequest, match=INVALID):
-        SEAL.open(bytes(sealed), STATEMENT, TABLE)
+        SEAL.open(bytes(sealed), TABLE)
 
 
 @given(st.binary(max_size=200))
 def test_noise_is_refused(noise: bytes) -> None:
     """Not as a breach of the protocol, upon which drivers close their connections."""
     with pytest.raises(InvalidRequest, match=INVALID):
-        SEAL.open(noise, STATEMENT, TABLE)
-
-
-def test_older_nodes_are_given_states_that_they_know() -> None:
-    state = PagingState(b"position", b"row", False, 5, 5, 7_000_000, 9)
-    seal = PagingSeal(b"a key for tests".ljust(32), lambda: False)
-    assert SEAL.open(seal.seal(state, STATEMENT, TABLE), STATEMENT, TABLE) == state._replace(now_s=0)
+        SEAL.open(noise, TABLE)
 
 
 def test_other_tables_and_other_keys_are_refused() -> None:
     state = PagingState(b"position", b"row", False, 5, 5)
     with pytest.raises(InvalidRequest, match=INVALID):
-        SEAL.open(SEAL.seal(state, STATEMENT, TABLE), STATEMENT, b"another!")
+        SEAL.open(SEAL.seal(state, TABLE), b"another!")
     with pytest.raises(InvalidRequest, match=INVALID):
-        SEAL.open(PagingSeal(b"another key").seal(state, STATEMENT, TABLE), STATEMENT, TABLE)
+        SEAL.open(PagingSeal(b"another key").seal(state, TABLE), TABLE)
     with pytest.raises(InvalidRequest, match=INVALID):
-        SEAL.open(b"x" * (limits.PAGING_STATE_BYTES_MAX + 1), STATEMENT, TABLE)
+        SEAL.open(b"x" * (limits.PAGING_STATE_BYTES_MAX + 1), TABLE)
 
 
 def filled(rows: int = 10) -> Bench:
@@ -143,27 +136,18 @@ def test_a_table_whose_keys_are_written_in_another_way_is_another() -> None:
     assert emptied.page(emptied.plan(FIRST), [], 3, state) == ([], None)
 
 
-OLD_STATE = bytes.fromhex(
-    "01b3a3c7183a7481257ffffffc7fffffff010000000e478499982ae4e0cf0004000000010000000520800000"
-    "02f6f6f68a3ee9e50d4d942ab919a88144"
+STATE_OF_0_6_0 = bytes.fromhex(
+    "01b3a3c7183a7481257ffffffc7fffffff010000000e478499982ae4e0cf000400000001000000052080"
+    "0000024b76b548dea01f7cc4d2c234b6ee972e581ce4ab823677c2"
 )
-"""After the first page of ``FIRST`` from a node of the release 0.1."""
+"""After the first page of ``FIRST``. It has a statement's hash in the bytes that are unused."""
 
 
-def test_states_of_the_release_before_are_good_for_their_statement() -> None:
-    """Users are in the midst of lists while a cluster is upgraded."""
+def test_a_state_of_the_last_release_goes_on() -> None:
+    """Applications keep states, for example in links, while their cluster is upgraded."""
     bench = filled()
-    rows, _ = bench.page(bench.plan(FIRST), [], 100, OLD_STATE)
+    rows, _ = bench.page(bench.plan(FIRST), [], 100, STATE_OF_0_6_0)
     assert [ints(row) for row in rows] == [(c,) for c in range(3, 10)]
-    with pytest.raises(InvalidRequest, match="older node"):
-        bench.page(bench.plan(FIRST + " LIMIT 100"), [], 100, OLD_STATE)
-
-
-def test_nodes_of_the_release_before_can_read_ours() -> None:
-    """They take the fields that they know from the front, and ignore what is between these and the seal."""
-    _, state = filled().page(filled().plan(FIRST), [], 3)
-    assert state is not None
-    assert state.startswith(OLD_STATE[:-16])
 
 
 def test_pages_may_change_their_size() -> None:

@@ -24,7 +24,6 @@ from tests.storage.chunks import read_range
 from tests.storage.tables import PLAIN
 
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.schema.model import Table
 from ourodb.cql.wire.codes import Consistency
@@ -97,7 +96,6 @@ def test_results_warnings_and_failures_are_those_of_resolved_rows(monkeypatch: p
             pass
         bench, net = Bench(table), Net(table, 3, factor=1)
         node = net.nodes[NodeId(1)]
-        node.peers.feature_level = features.TOTALS
         node.rows = Rows(node.store, TombstoneBounds(draw.randrange(4), draw.choice([4, 1_000]))).register(
             table
         )
@@ -169,7 +167,3 @@ def test_no_row_travels_if_one_replica_answers(kind: str, factor: int, level: in
     found = replies()
     assert found
     assert any(b"a whole row" in body for body in found) == rows_travel
-    for node in range(3):
-        # As long as the ring has a node of an older release.
-        ring.node(node).coordinator.peers.feature_level = features.RELEASE_2
-    assert kind == "global" or any(b"a whole row" in body for body in replies())

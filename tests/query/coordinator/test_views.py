@@ -63,7 +63,6 @@ class Board:
     def __init__(self, *, is_built: bool) -> None:
         self.net = Net(TABLE)
         self.node: Node = self.net.nodes[NodeId(1)]
-        self.node.fetches.reads_named = True
         self.points = {player: player * 10 for player in range(PLAYERS)}
         self._times = count(1)
         for node in self.net.nodes.values():

@@ -211,16 +211,18 @@ def test_who_prepares_elsewhere_is_believed_after_a_while(ring: Ring) -> None:
     assert isinstance(connection.execute(prepared), Rows)
 
 
-def test_ids_of_the_release_before_go_on_being_good() -> None:
-    """While a ring is upgraded clients prepare on nodes of both releases, and most want the same id from all."""
+def prepared_by_the_first_release(connection: Connection, text: str, keyspace: str | None):
+    """What a client holds that has prepared the text before its cluster left 0.1.0."""
+    prepared = connection.prepare(text)
+    return prepared._replace(statement_id=stem_of(text, keyspace))
+
+
+def test_ids_of_the_first_release_go_on_being_good() -> None:
+    """Clients keep their ids while the cluster restarts, and most fail if they get another one."""
     ring = small_ring(2)
-    preparer = ring.node(0).processor.preparer
-    preparer.has_former_peers = lambda: True
     connection = Connection(ring)
     connection.query("USE ks")
-    former = connection.prepare(INSERT)
-    assert former.statement_id == stem_of(INSERT, "ks")
-    preparer.has_former_peers = lambda: False
+    former = prepared_by_the_first_release(connection, INSERT, "ks")
     assert len(Connection(ring).prepare(INSERT).statement_id) > len(former.statement_id)
     later = Connection(ring, 1)
     later.query("USE ks")
@@ -234,13 +236,12 @@ def test_ids_of_the_release_before_go_on_being_good() -> None:
 
 
 def test_a_change_is_heard_under_each_id(ring: Ring) -> None:
-    """Some clients know a statement by its id of the release before, others by another."""
+    """Some clients know a statement by its id of the first release, others by another."""
     text = "SELECT * FROM ks.t WHERE k = ?"
-    preparer = ring.node(0).processor.preparer
-    preparer.has_former_peers = lambda: True
     first, second = Connection(ring), Connection(ring)
-    former = first.prepare(text)
-    preparer.has_former_peers = lambda: False
+    former = prepared_by_the_first_release(first, text, None)
+    assert isinstance(first.execute(former, [ONE]), Unprepared)
+    assert first.prepare(text).statement_id == former.statement_id
     prepared = second.prepare(text)
     assert prepared.statement_id != former.statement_id
     for name in "xy":
@@ -259,7 +260,7 @@ def test_a_node_that_was_started_anew_asks_each_connection(ring: Ring) -> None:
     Connection(ring).query("ALTER TABLE ks.t ADD colour int")
     processor = ring.node(0).processor
     processor.prepared = PreparedStatements()
-    processor.preparer = Preparer(processor.compiler, processor.prepared, processor.clock, lambda: False)
+    processor.preparer = Preparer(processor.compiler, processor.prepared, processor.clock)
     new, old = Connection(ring), Connection(ring)
     assert new.prepare(STAR).statement_id == prepared.statement_id
     assert isinstance(new.execute(prepared), Rows)

@@ -12,9 +12,7 @@ from typing import Any
 from tests.harness.connections import Connection
 from tests.harness.virtual_ring import Ring
 
-from ourodb.cluster.identity import note_former_peers
 from ourodb.errors import Unprepared
-from ourodb.query.session.pause_detector import ENDLESS
 from ourodb.query.session.statement_ids import STEM_BYTES
 from ourodb.query.session.statements import PreparedStatements
 from ourodb.sim.network import Latency
@@ -88,7 +86,6 @@ def test_who_wasn_t_asked_gets_the_id_that_all_nodes_give() -> None:
 
 
 def test_a_node_gives_the_same_id_right_after_its_start() -> None:
-    """It hasn't heard yet of which release the others are."""
     ring = ring_with_type(3)
     ring.run_for(5)
     prepared = Connection(ring).prepare(TEXT)
@@ -96,22 +93,6 @@ def test_a_node_gives_the_same_id_right_after_its_start() -> None:
     for index in (1, 2):
         again = restarted(ring, index)
         assert again.prepare(TEXT).statement_id == prepared.statement_id
-
-
-def test_a_node_that_was_upgraded_gives_short_ids_until_it_has_heard_the_others() -> None:
-    """Its store is that of the first release, and so may the others be."""
-    ring = ring_with_type(3)
-    ring.run_for(5)
-    store = ring.node(2).ports.store
-    note_former_peers(store, True)
-    store.settle()
-    again = restarted(ring, 2)
-    # Else it would ask the others what it has missed first, and so hear them.
-    ring.node(2).processor.pause_detector.until_ns = ENDLESS
-    assert len(again.prepare(TEXT).statement_id) == STEM_BYTES
-    ring.run_for(5)
-    assert len(again.prepare(TEXT).statement_id) > STEM_BYTES
-    assert len(restarted(ring, 2).prepare(TEXT).statement_id) > STEM_BYTES
 
 
 def test_a_node_that_missed_a_change_makes_sure_before_it_refuses_an_id() -> None:

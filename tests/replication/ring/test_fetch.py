@@ -20,7 +20,6 @@ from tests.storage.tables import GC_GRACE_S, PLAIN
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.schema.model import Table
 from ourodb.cql.wire.codes import Consistency
@@ -108,16 +107,13 @@ BIG_OLD = mutation(PLAIN, 1, b"old" + BIG)
 BIG_NEW = mutation(PLAIN, 2, b"new" + BIG)
 
 
-@pytest.mark.parametrize("fast", [(), (ONE,), (TWO,), (ONE, TWO)])
 @pytest.mark.parametrize("own", [BIG_NEW, BIG_OLD], ids=["equal", "behind"])
-def test_nodes_change_their_hash_one_by_one(fast: tuple[NodeId, ...], own: Mutation) -> None:
+def test_digests_differ_only_where_a_replica_is_behind(own: Mutation) -> None:
     story = Story(held=[own, BIG_NEW, BIG_NEW])
-    for node in fast:
-        story.net.nodes[node].peers.feature_level = features.FAST_DIGESTS
     watched = story.read()
     story.net.deliver_all()
     assert story.value(watched.fetch.chunk) == story.held(ONE) == b"new" + BIG
-    assert story.node.fetches.mismatches == (own is BIG_OLD or len(fast) == 1)
+    assert story.node.fetches.mismatches == (own is BIG_OLD)
     assert story.node.fetches.repairs == (own is BIG_OLD)
     story.check_nothing_waits()
 

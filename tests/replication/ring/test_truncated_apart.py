@@ -116,17 +116,10 @@ def test_a_node_that_is_there_keeps_nothing() -> None:
     assert ring.done(1, "SELECT k FROM ks.t", Consistency.ALL).rows == []
 
 
-def test_older_members_are_told_of_no_time() -> None:
-    """They would have another schema than the others."""
+def test_a_truncation_has_a_time() -> None:
     ring = Ring(3)
     ring.set_up("CREATE TABLE ks.t (k int PRIMARY KEY)")
-
-    def time_of_truncation() -> int:
-        ring.done(0, "TRUNCATE ks.t")
-        table = ring.node(0).view.schema.table("ks", "t")
-        assert table is not None
-        return table.truncated_at_us
-
-    assert time_of_truncation()
-    ring.node(0).processor.compiler.members_without = lambda level: ["127.0.0.1:7000"]
-    assert not time_of_truncation()
+    ring.done(0, "TRUNCATE ks.t")
+    table = ring.node(0).view.schema.table("ks", "t")
+    assert table is not None
+    assert table.truncated_at_us

@@ -138,7 +138,7 @@ def test_the_last_hour_is_kept_while_nobody_looks(cluster: Cluster, monkeypatch:
 
 
 def test_all_hear_of_disk_and_memory_but_not_of_each_change(cluster: Cluster) -> None:
-    """The other nodes here tell nothing, as those of older releases."""
+    """The other nodes here tell nothing."""
     first, gib = cluster.first, 1 << 30
     other = next(node for node in nodes(cluster.world).values() if node is not first)
 

@@ -14,7 +14,6 @@
 
 from __future__ import annotations
 
-from typing import Final
 from uuid import UUID
 
 import msgspec
@@ -25,11 +24,6 @@ from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.auth.model import Role
 from ourodb.cql.schema.cql_text import alterable_options
 
-CANT_REPLAY: Final = (
-    "the change log can only be replayed once all nodes run this version of OuroDB and the upgrade is finished; see"
-    " ouro upgrade, or restore a backup without the log by naming it with --backup"
-)
-
 
 class Wanted(msgspec.Struct, frozen=True):
     """A keyspace to restore, or some of its tables; the other attributes are those of ``Source``.
@@ -39,8 +33,8 @@ class Wanted(msgspec.Struct, frozen=True):
         replication: replaces the definition's if the keyspace is new; includes ``class``.
         tables: the names in the backup of the tables that have others here.
         seat: the number of the backup's seat, or of the latest one in the replayed log.
-        cluster_id: of the cluster that took the backup; None from a command before 0.5.0.
-        ended_us: when the backup was complete; 0 from a command before 0.6.0.
+        cluster_id: of the cluster that took the backup.
+        ended_us: when the backup was complete.
     """
 
     definition: bytes
@@ -82,7 +76,6 @@ class Begun(msgspec.Struct, frozen=True):
         is_joined: it was under way already.
         created: the keyspaces that were missing.
         dropped: the tables that it will replace or drop, as ``keyspace.table``.
-        can_replay: in the response to a check. A node before 0.6.0 ignores ``Wanted.timeline``, and doesn't set this.
     """
 
     restore: int
@@ -90,7 +83,6 @@ class Begun(msgspec.Struct, frozen=True):
     created: tuple[str, ...] = ()
     dropped: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
-    can_replay: bool = False
 
 
 class Running(msgspec.Struct, frozen=True):
@@ -147,7 +139,7 @@ class State(msgspec.Struct, frozen=True):
 
     Attributes:
         waits_for: a sentence for the operator, if more than the loading holds the restore up.
-        settings: None during a restore, and from a node before 0.5.0.
+        settings: None during a restore.
     """
 
     restore: Running | None = None

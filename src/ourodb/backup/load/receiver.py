@@ -21,7 +21,7 @@ from ourodb.backup.load.messages import Missing, NodeState, Running, State, Work
 from ourodb.backup.load.pieces import Piece, writing
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
-from ourodb.base.ports import MICROS, NodeId
+from ourodb.base.ports import NodeId
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.gossip.state import LOADING
 from ourodb.cluster.metadata.commands import CancelRestore, Command, FinishRestore, NodeLoaded
@@ -184,12 +184,8 @@ class Restorer:
         """Return a time for the restore's end whose timestamp follows its moment; 0: there will be one soon."""
         node = self._node
         now_us = node.ports.clock.wall_us()
-        ahead_us = run.at_us - node.view.timeline.timestamp_at(now_us)
-        if ahead_us < 0:
-            return now_us
-        # The clock watch moves the timestamps past the moment. An older cluster has none, so this entry has to.
-        is_soon = node.foundation.time.may_hold or ahead_us <= limits.RESTORE_AHEAD_SECONDS_MAX * MICROS
-        return 0 if is_soon else run.at_us + 1
+        # The clock watch moves the timestamps past the moment.
+        return now_us if node.view.timeline.timestamp_at(now_us) > run.at_us else 0
 
     def _count(self, run: Restore) -> None:
         """Find how much is loaded here, and have the log say whether all is."""

@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-from ourodb.backup.load.messages import CANT_REPLAY, Begin, Begun, Roles, Wanted
+from ourodb.backup.load.messages import Begin, Begun, Roles, Wanted
 from ourodb.backup.log.timelines import timeline_of
 from ourodb.backup.plan.locations import creation_of, options_of_backup, shards_of_backup
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata import standby_rules
 from ourodb.cluster.metadata.commands import (
     PROPOSAL_ID_BYTES,
@@ -24,7 +23,6 @@ from ourodb.cluster.metadata.restore_rules import CANCEL
 from ourodb.cluster.metadata.restore_state import Restore, Source
 from ourodb.cluster.metadata.seat_rules import ONLY_WHOLE
 from ourodb.cluster.metadata.submissions import Applied
-from ourodb.cluster.metadata.upgrade import how_to_upgrade
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.auth.changes import RestoreRoles
 from ourodb.cql.schema.changes import encode_change
@@ -44,7 +42,7 @@ def begin(node: Member, asked: Begin, done: Callable[[Begun | OuroError], None])
         if run is not None:
             done(_joined(run, asked, sources))
             return
-        _check(node, sources)
+        _check(sources)
         _check_ring_is_past(node, asked, restored)
         command, warnings = _command(node, asked, sources, restored)
         warnings += _check_standby(node.view, sources)
@@ -68,11 +66,7 @@ def begin(node: Member, asked: Begin, done: Callable[[Begun | OuroError], None])
         done(InvalidRequest("the restore ended as it began, and another one has taken its place"))
 
     if asked.check_only:
-        done(
-            Begun(
-                0, False, created, planned.dropped, tuple(warnings), node.view.supports(features.CHANGE_LOG)
-            )
-        )
+        done(Begun(0, False, created, planned.dropped, tuple(warnings)))
     else:
         node.metadata.submit_member(command, applied)
 
@@ -107,17 +101,9 @@ def _joined(run: Restore, asked: Begin, sources: tuple[Source, ...]) -> Begun:
     return Begun(run.id, is_joined=True, dropped=run.dropped)
 
 
-def _check(node: Member, sources: tuple[Source, ...]) -> None:
-    if former := node.members_without(features.BACKUPS):
-        raise InvalidRequest(
-            f"a backup can only be restored once all nodes run this version of OuroDB; {how_to_upgrade(former)}"
-        )
+def _check(sources: tuple[Source, ...]) -> None:
     if not sources:
         raise InvalidRequest("there is no keyspace to restore")
-    if any(source.timeline or source.follow for source in sources) and not node.view.supports(
-        features.CHANGE_LOG
-    ):
-        raise InvalidRequest(CANT_REPLAY)
     name, count = Counter(source.keyspace for source in sources).most_common(1)[0]
     if count > 1:
         raise InvalidRequest(f"two keyspaces would be restored as {name}")
@@ -183,10 +169,6 @@ def _last_seat(node: Member, asked: Begin, sources: tuple[Source, ...]) -> int:
             continue
         if source.keyspace != source.source or not source.is_whole:
             raise InvalidRequest(ONLY_WHOLE)
-        if not node.view.supports(features.POSTGRES):
-            raise InvalidRequest(
-                f"keyspace {POSTGRES_KEYSPACE} can only be restored once the upgrade is finished; see ouro upgrade"
-            )
         if node.view.schema.table(POSTGRES_KEYSPACE, POSTGRES_TABLE) is not None and not asked.replace:
             raise InvalidRequest(
                 f"the cluster has PostgreSQL's data, in keyspace {POSTGRES_KEYSPACE}; put the backup's in their place"
@@ -238,13 +220,6 @@ def _command(
 
 def bring_roles(node: Member, asked: Roles, done: Callable[[list[str] | OuroError], None]) -> None:
     """Create the roles that are missing, with their grants and memberships, all or none. ``done`` gets their names."""
-    if former := node.members_without(features.BACKUPS):
-        done(
-            InvalidRequest(
-                f"roles can only be restored once all nodes run this version of OuroDB; {how_to_upgrade(former)}"
-            )
-        )
-        return
     missing = tuple(role for role in asked.roles if role.name not in node.view.access.roles)
     names = [role.name for role in missing]
     new = frozenset(names)

@@ -23,7 +23,6 @@ import msgspec
 from ourodb.backup.clients import answering, upload_client
 from ourodb.backup.jobs import Job
 from ourodb.backup.load.messages import (
-    CANT_REPLAY,
     Begin,
     Begun,
     NodeState,
@@ -97,9 +96,7 @@ class Supervisor:
         replays = options.follow or any(one.log is not None for one in found)
         if is_encrypted or replays:
             # A refusal shouldn't have to wait until all is read.
-            checked = self._ask("/restore/begin", msgspec.structs.replace(request, check_only=True))
-            if replays and not msgspec.convert(checked, Begun).can_replay:
-                raise RestoreError(CANT_REPLAY)
+            self._ask("/restore/begin", msgspec.structs.replace(request, check_only=True))
         for one in found:
             if one.follow is not None:
                 check_log_goes_on(target, one.follow.timeline, one.at_us)

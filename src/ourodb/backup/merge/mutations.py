@@ -13,7 +13,7 @@ import struct
 from collections.abc import Iterable, Iterator
 
 from ourodb.base.limits import RESTORE_MUTATION_BYTES, RESTORE_MUTATION_RECORDS
-from ourodb.storage.read.unload import parts, renamed_shards
+from ourodb.storage.read.unload import parts
 from ourodb.storage.records.keys import (
     ELEMENT_MARK,
     HEADER,
@@ -47,7 +47,6 @@ def mutations(
     records: Iterable[KeyedRecord],
     incarnation: int,
     *,
-    counted_in: int | None,
     keys: TableKeys,
     record_bytes_max: int,
 ) -> Iterator[Mutation]:
@@ -56,7 +55,6 @@ def mutations(
     Args:
         records: of one table, as ``backup.contents.merging`` gives them.
         incarnation: of the target table.
-        counted_in: the source table's incarnation, if its counters go to another table. None: shards stay as they are.
         keys: of the source table.
         record_bytes_max: longer records are split.
     """
@@ -71,8 +69,6 @@ def mutations(
             deletions = _Deletions(keys, position)
         if (record := deletions.filtered(key, saved)) is None:
             continue
-        if counted_in is not None:
-            record = renamed_shards(record, counted_in)
         suffix = key[len(position) :]
         for part in (record,) if len(record) <= record_bytes_max else parts(record, record_bytes_max):
             is_full = size + len(part) > RESTORE_MUTATION_BYTES or len(writes) == RESTORE_MUTATION_RECORDS

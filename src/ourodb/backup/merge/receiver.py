@@ -35,11 +35,9 @@ from ourodb.backup.merge.schema_match import check_fits, dropped_columns, missin
 from ourodb.backup.plan.locations import change_of, placed_here
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.commands import PROPOSAL_ID_BYTES, ChangeSchema, Proposal, encode_proposal
 from ourodb.cluster.metadata.evolution import check_change
 from ourodb.cluster.metadata.submissions import Applied
-from ourodb.cluster.metadata.upgrade import how_to_upgrade
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.changes import Change, RestoreKeyspace, encode_change
 from ourodb.cql.schema.definitions import check_same, definition_of, keyspace_of
@@ -141,9 +139,8 @@ def level_of(name: str) -> int:
 class MergeReceiver:
     """Handles the restore requests that reach one node."""
 
-    def __init__(self, node: Member, members_without: Callable[[int], list[str]]) -> None:
-        """The node must be a member. ``members_without`` is as of ``Member``."""
-        self._members_without = members_without
+    def __init__(self, node: Member) -> None:
+        """The node must be a member."""
         self._old_keys = RestoredKeys()
         self._metadata = node.metadata
         self._rows = node.rows
@@ -166,8 +163,7 @@ class MergeReceiver:
 
         ``done`` gets ``created`` and ``exists`` (it was there before), ``incarnations`` by table, and ``warnings``. If
         tables are matched by name, it also gets the keyspace's ``definition`` here (base64), the ``tables_there``
-        before, and ``latest_us``, the highest timestamp that a row may have (None: no limit). ``names_shards`` says
-        that all nodes read format 2.
+        before, and ``latest_us``, the highest timestamp that a row may have (None: no limit).
         """
         done = self._awaited(done)
         try:
@@ -210,7 +206,6 @@ class MergeReceiver:
                 "exists": present is not None,
                 "incarnations": {table.name: table.incarnation for table in made.tables.values()},
                 "warnings": warnings,
-                "names_shards": not self._members_without(features.NAMED_SHARDS),
             }
             if by_names:
                 answer["tables_there"] = [] if present is None else list(present.tables)
@@ -239,8 +234,6 @@ class MergeReceiver:
         peers, here = self._peers, view.members[self._peers.me].data_center
         try:
             if keyspace.has_leaders:
-                what = f"rows can only be brought into keyspace {keyspace.name}, which has leaders"
-                self._require(features.LEADERS, f"{what}, once all nodes run this version of OuroDB")
                 for led in RangeRoutes(keyspace, view, peers, here, lambda node: 0.0).all():
                     led.check_write(level)
             else:
@@ -254,20 +247,8 @@ class MergeReceiver:
                 f" the others, or restore with another {options}"
             ) from error
 
-    def _require(self, feature_level: int, reason: str) -> None:
-        if former := self._members_without(feature_level):
-            raise InvalidRequest(f"{reason}; {how_to_upgrade(former)}")
-
     def _check_made(self, keyspace: Keyspace) -> None:
         """Raises what making the keyspace would, so that a restore which can't end doesn't begin."""
-        reason = "keyspace {} has {}, which not all nodes know of"
-        if any(table.dead_up_to for table in keyspace.tables.values()):
-            self._require(
-                features.TIMED_DROPS,
-                reason.format(keyspace.name, "columns that were dropped USING TIMESTAMP"),
-            )
-        if any(table.options.tombstone_gc for table in keyspace.tables.values()):
-            self._require(features.TOMBSTONE_GC, reason.format(keyspace.name, "tables with tombstone_gc"))
         view = self._metadata.view
         change = RestoreKeyspace(keyspace.name, definition_of(keyspace))
         check_change(view, change)

@@ -59,8 +59,7 @@ class TableWork:
         saved_us: when they were saved.
         incarnation: the table's incarnation in the cluster.
         adapter: converts the rows for a table that was created separately.
-        rename_shards: see ``storage.read.unload``.
-        counted_in: as for ``encode_rows``, if the nodes name the shards.
+        counted_in: as for ``encode_rows``, if it is a table of counters.
         start: the position to start from.
         records, record_bytes: the number of its records, and their size.
     """
@@ -71,7 +70,6 @@ class TableWork:
     saved_us: int
     incarnation: int = 0
     adapter: Adapter | None = None
-    rename_shards: bool = False
     counted_in: int | None = None
     start: bytes = b""
     records: int = 0
@@ -151,15 +149,8 @@ class Sender:
                 latest_us = EVER if cap_us is None else min(one.saved_us, cap_us)
                 one.adapter = Adapter(one.table, defined[one.keyspace].tables[one.table.name], latest_us)
             is_same = one.incarnation == one.table.incarnation and is_origin(statuses[addresses[0]])
-            if one.table.is_counter and there.get("names_shards"):
+            if one.table.is_counter:
                 one.counted_in = SAME_TABLE if is_same else one.table.incarnation
-            elif one.table.is_counter:
-                one.rename_shards = not is_same
-                if there["exists"]:
-                    self.warnings.append(
-                        f"not all nodes run this release, so what {one.name} has counted itself counts twice if these"
-                        " rows are of a restored copy of it"
-                    )
         sent, retries = self._send(addresses, work)
         report: dict[str, Any] = {
             "keyspaces": {
@@ -204,8 +195,7 @@ class Sender:
                 and not body.add
                 and answer["exists"]
             ):
-                # A node of an older release doesn't say which.
-                present = [name for name in keyspace.tables if name in answer.get("tables_there", [name])]
+                present = [name for name in keyspace.tables if name in answer["tables_there"]]
                 if present:
                     raise RestoreError(
                         f"the cluster has a table {qualified(target, present[0])}; add the snapshot's rows to it with"
@@ -284,7 +274,6 @@ def _mutations(one: TableWork, count: Callable[[Chunk], Chunk]) -> Iterator[Muta
     return mutations(
         chain.from_iterable(merged([replicas], keys)),
         one.incarnation,
-        counted_in=one.table.incarnation if one.rename_shards else None,
         keys=keys,
         record_bytes_max=limits.RESTORE_RECORD_BYTES if one.adapter is None else limits.MIB,
     )

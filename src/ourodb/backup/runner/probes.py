@@ -19,7 +19,7 @@ from uuid import UUID
 
 import msgspec
 
-from ourodb.backup.clients import check_encrypts, last_restored, lineage_of
+from ourodb.backup.clients import last_restored, lineage_of
 from ourodb.backup.targets.encryption import Identities
 from ourodb.backup.targets.ownership import Lineage, check_continues, note_owner, owner_of
 from ourodb.backup.targets.publication import check_kind, check_may_take_over, check_owner, take_over
@@ -39,7 +39,7 @@ class Probe(msgspec.Struct, frozen=True):
 
     Attributes:
         path: of the probe in the target.
-        lineage: the cluster's; None from an older release.
+        lineage: the cluster's, for the steps ``write`` and ``claim``.
         takes_over: the operator gives the target to this cluster.
         encrypts: the schedule has public keys.
         restored: the names of the backups that the cluster's last restore has read.
@@ -66,16 +66,7 @@ def set_schedule(
     """Have the cluster back itself up, beginning now. Raises AdminError or OuroError, and then nothing has changed."""
     address = target.address if target.has_scheme else f"file://{target.address}"
     wanted = {"target": address, **options}
-    if "recipients" in options:
-        check_encrypts(client)
-    try:
-        client.call("/backup/schedule", {**wanted, "check_only": True})
-    except AdminError as error:
-        if "unknown field `is_continuous`" in str(error):
-            raise AdminError(
-                f"the node at {client.address} is of a version without --continuous; upgrade all nodes"
-            ) from error
-        raise
+    client.call("/backup/schedule", {**wanted, "check_only": True})
     down = _prove(client, address, None if target.has_scheme else target, takes_over, options)
     return {"schedule": wanted, **client.call("/backup/schedule", wanted), "untried": down}
 
@@ -102,7 +93,7 @@ def _prove(
             raise TargetError(f"node {first[0]} has another {here.address} than this machine; {SAME_PLACE}")
         live = [one["id"] for one in members if one["state"] == "UP"]
         _run_step(client, live, Probe("check", address, path, cluster_id, is_continuous=is_continuous))
-        if probe.lineage is not None and takes_over:
+        if takes_over:
             _run_step(client, first, msgspec.structs.replace(probe, step="claim"))
     finally:
         with suppress(AdminError):

@@ -22,7 +22,7 @@ from uuid import UUID
 import msgspec
 
 from ourodb import __version__
-from ourodb.backup.clients import check_encrypts, last_restored, lineage_of
+from ourodb.backup.clients import last_restored, lineage_of
 from ourodb.backup.manifest import Backup, Cut
 from ourodb.backup.runner.upload_job import Progress
 from ourodb.backup.runner.uploads import CopyLost, Uploads
@@ -67,7 +67,7 @@ def now_us() -> int:
 def cluster_clock(client: AdminClient) -> Callable[[], int]:
     """Return a clock that goes on from the cluster's time, since this machine's may have stepped.
 
-    It is this machine's clock if the node is of a release before 0.6.0, or doesn't answer.
+    It is this machine's clock if the node doesn't answer.
     """
     try:
         time_us = int(client.ask("/clock")["time_us"])
@@ -140,7 +140,7 @@ class Runner:
         if takes_over:
             publication.take_over(self.target, cluster_id)
         owner, lineage = ownership.owner_of(self.target), lineage_of(self.client)
-        if lineage is not None and lineage != owner:
+        if lineage != owner:
             if not takes_over:
                 ownership.check_continues(self.target, owner, lineage)
             ownership.note_owner(self.target, lineage)
@@ -224,7 +224,6 @@ class Runner:
         # A mistake in the target's address must not end the run of another command.
         self.claim()
         if self.recipients:
-            check_encrypts(self.client)
             publication.note_encrypted(self.target)
         if self._began_at != self.client.address:
             publication.check_writable(self.target, secrets.token_hex(4))

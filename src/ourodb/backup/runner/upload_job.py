@@ -38,8 +38,8 @@ class Request(msgspec.Struct, frozen=True, omit_defaults=True):
         target: empty if the runner fetches the files.
         name: of the run in the target.
         rate: bytes a second; 0: any number.
-        encryptor: a job of an older release skips this field, and fails at ``target.ENCRYPTED`` before it uploads.
-        moment_us: the backup's moment; a command of an older release sends none.
+        encryptor: None if the backup isn't encrypted.
+        moment_us: the backup's moment.
     """
 
     view: bytes

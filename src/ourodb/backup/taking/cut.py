@@ -33,7 +33,6 @@ from ourodb.backup.taking.copies import COPY, PREPARE, RELEASE, Answer, Attempt,
 from ourodb.backup.taking.replica_selection import Uncovered, choose, is_switched, read_placement
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.history import known_since_us
 from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.view import ClusterView
@@ -293,7 +292,7 @@ class _Taking:
 
         def tell() -> None:
             admins = tuple(offer.admin for offer in self._offers.values())
-            has_pieces = node.view.supports(features.PIECES) and POSTGRES_KEYSPACE in view.schema.keyspaces
+            has_pieces = POSTGRES_KEYSPACE in view.schema.keyspaces
             cut = Cut(
                 view.cluster_id,
                 self._moment_us,

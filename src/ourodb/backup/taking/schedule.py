@@ -22,12 +22,10 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.ports import MICROS, NodeId, Timer
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata import standby_rules
 from ourodb.cluster.metadata.backups import Backups, Run, Schedule
 from ourodb.cluster.metadata.commands import BeginBackup, Command, EndBackup, ScheduleBackups
 from ourodb.cluster.metadata.submissions import Applied
-from ourodb.cluster.metadata.upgrade import how_to_upgrade
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
@@ -59,14 +57,6 @@ class Wanted(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     check_only: bool = False
     recipients: Annotated[tuple[Recipient, ...], msgspec.Meta(max_length=limits.BACKUP_RECIPIENTS_MAX)] = ()
     is_continuous: bool = False
-
-
-def check_all_encrypt(node: Member) -> None:
-    """Raises InvalidRequest while a member may not know encrypted backups."""
-    if older := node.members_without(features.ENCRYPTED_BACKUPS):
-        raise InvalidRequest(
-            f"encrypted backups need this version of OuroDB on all nodes; {how_to_upgrade(older)}"
-        )
 
 
 class Runner(Protocol):
@@ -142,7 +132,7 @@ class BackupSchedule:
         It has ``ends_log`` if only that one is continuous.
 
         Raises:
-            InvalidRequest: the request is wrong, or older nodes can't follow it.
+            InvalidRequest: the request is wrong.
         """
         node, former = self._node, self._node.view.backups.schedule
         answer: dict[str, Any] = {"former": None if former is None else former.target}
@@ -165,7 +155,7 @@ class BackupSchedule:
                 wanted.recipients,
                 wanted.is_continuous,
             )
-        if wanted.check_only or node.members_without(features.BACKUPS):
+        if wanted.check_only:
             done(answer)
             return
         node.metadata.submit_member(
@@ -173,12 +163,7 @@ class BackupSchedule:
         )
 
     def _check(self, wanted: Wanted) -> None:
-        older = self._node.members_without(features.BACKUPS)
-        if older:
-            raise InvalidRequest(f"backups need this version of OuroDB on all nodes; {how_to_upgrade(older)}")
         standby_rules.check_backup(self._node.view, wanted.target, is_continuous=wanted.is_continuous)
-        if wanted.recipients:
-            check_all_encrypt(self._node)
         if wanted.is_continuous:
             self._check_continuous(wanted)
         if wanted.every_s > limits.BACKUP_EVERY_DAYS_MAX * 86_400:
@@ -192,12 +177,6 @@ class BackupSchedule:
 
     def _check_continuous(self, wanted: Wanted) -> None:
         node = self._node
-        if not node.view.supports(features.CHANGE_LOG):
-            older = node.members_without(features.CHANGE_LOG)
-            advice = (
-                how_to_upgrade(older) if older else "the upgrade is about to end, so try again in a moment"
-            )
-            raise InvalidRequest(f"--continuous needs this version of OuroDB on all nodes; {advice}")
         if POSTGRES_KEYSPACE in wanted.without or POSTGRES_KEYSPACE not in node.view.schema.keyspaces:
             cause = (
                 "--without leaves it out" if POSTGRES_KEYSPACE in wanted.without else "this cluster has none"

@@ -146,9 +146,6 @@ STREAM_CHUNK_BYTES_MAX: Final = 128 * KIB
 STREAMS_AT_ONCE_MAX: Final = 64
 """Ranges that a node copies at the same time, of one or of several sources."""
 
-STREAMS_OF_RELEASE_3_MAX: Final = 4
-"""The same before ``RELEASE_4``, when a request can't bound its reply."""
-
 STREAM_FIRST_BYTES: Final = 2 * KIB
 """What a request reserves in its window while it may well find nothing."""
 

@@ -52,7 +52,7 @@ DECIDING_PIECES_MAX: int = 6
 
 LOADED_PIECES_MAX: Final = 32
 LOADED_BYTES_MAX: Final = 3 * MIB
-"""From ``RELEASE_5`` on a load sends so many pieces as one, up to this size."""
+"""A load sends so many pieces as one, up to this size."""
 FILE_PIECE_BYTES_MIN: Final = 384 * KIB
 """A smaller piece doesn't get a data file of its own."""
 FILE_PART_BYTES: Final = 32 * KIB

@@ -161,7 +161,6 @@ def backup(
             return 0
         if every_s:
             options = {"every_s": every_s, "keep_s": keep_s, "without": left_out, "rate": rate_bytes}
-            # Older nodes refuse these fields.
             options |= {"recipients": recipients} if recipients else {}
             options |= {"is_continuous": True} if continuous else {}
             reports.print_schedule(set_schedule(client, target, options, take_over), as_json=as_json)
@@ -321,11 +320,7 @@ def _reporting(command: str) -> Iterator[None]:
         with interruptible():
             yield
     except (OuroError, AdminError) as error:
-        reason = str(error)
-        if isinstance(error, AdminError) and error.status == 404:
-            address = reason.partition("/")[0]
-            reason = f"the node at {address} is of a version without backups; upgrade all nodes, or use ouro snapshot"
-        raise typer.Exit(refuse(f"{command}: {reason}")) from None
+        raise typer.Exit(refuse(f"{command}: {error}")) from None
     except KeyboardInterrupt:
         advice = "; the same command goes on where this one was" if command == "ouro backup" else ""
         raise typer.Exit(refuse(f"{command}: interrupted{advice}", INTERRUPTED)) from None

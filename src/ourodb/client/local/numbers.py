@@ -1,6 +1,6 @@
 """Maps a local ring's nodes to their numbers in the cluster, which are the only numbers that an operator uses.
 
-A node writes its number into its data folder. If it hasn't, because it runs an older release or has lost that folder,
+A node writes its number into its data folder. If it hasn't, because it is still joining or has lost that folder,
 this module asks the ring.
 """
 

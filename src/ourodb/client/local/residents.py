@@ -24,7 +24,7 @@ class Resident:
     """One node.
 
     Attributes:
-        is_guessed: it is of an older release, which doesn't say where it listens: these are the usual addresses.
+        is_guessed: its folder has no contact file, as on a full disk: these are the usual addresses.
     """
 
     data: Path

@@ -71,7 +71,7 @@ class Revoke(_Change, frozen=True, tag="revoke"):
 
 
 class RestoreRoles(_Change, frozen=True, tag="restore_roles"):
-    """Creates those roles of a backup that are missing. Only from RELEASE_3 on.
+    """Creates those roles of a backup that are missing.
 
     Attributes:
         grants: (role, resource, permissions).

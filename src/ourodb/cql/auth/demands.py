@@ -16,7 +16,7 @@ PASSWORD: Final = "password"
 TLS: Final = "tls"
 CERTIFICATE: Final = "certificate"
 NOTHING: Final = "nothing"
-"""Gossiped by a node without requirements; nodes of older versions gossip no value at all."""
+"""Gossiped by a node without requirements; an empty text means that they are unknown."""
 
 OPTIONS: Final[Mapping[str, str]] = {
     PASSWORD: "a name and a password (--auth password)",

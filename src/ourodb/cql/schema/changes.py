@@ -125,9 +125,8 @@ class CreateTable(_Command, frozen=True, tag="create_table"):
     Attributes:
         columns: in the order of the statement.
         clustering_order: (column, ascending), as written.
-        memtable: the option, where nodes of the first release would refuse it among the properties; here they ignore
-            it.
-        compact_storage: WITH COMPACT STORAGE; to those nodes the table is like any other.
+        memtable: the option, in entries before 0.7.0; later ones have it among the properties.
+        compact_storage: WITH COMPACT STORAGE.
     """
 
     keyspace: str
@@ -169,7 +168,7 @@ class DropColumns(_Command, frozen=True, tag="drop_columns"):
     Attributes:
         dropped_at: microseconds since the epoch.
         if_column_exists: of each column.
-        keeps_later: as of ``DroppedColumn``; only from RELEASE_3 on.
+        keeps_later: as of ``DroppedColumn``.
     """
 
     keyspace: str
@@ -210,7 +209,7 @@ class TruncateTable(_Command, frozen=True, tag="truncate_table"):
     """TRUNCATE.
 
     Attributes:
-        at_us: when; only from RELEASE_3 on. 0: nothing that comes later is kept.
+        at_us: when. 0: nothing that comes later is kept.
     """
 
     keyspace: str

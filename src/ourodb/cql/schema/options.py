@@ -105,24 +105,6 @@ def with_present_names(properties: Properties) -> Properties:
     return changed
 
 
-def portable(properties: Properties) -> tuple[dict[str, str | dict[str, str]], str | None]:
-    """Return the properties in a form that the first release accepts too, and separately a ``memtable`` that it
-    wouldn't.
-
-    Each node applies a change by itself, so a node that refused it would continue with a different schema.
-    """
-    changed = dict(properties)
-    for name in _POLICIES:
-        policy = text_of(properties, name)
-        if policy is not None:
-            changed[name] = _speculative_retry(policy)
-    memtable = text_of(properties, "memtable")
-    if memtable is None or memtable == "default":
-        return changed, None
-    del changed["memtable"]
-    return changed, memtable
-
-
 def _with(properties: Properties, options: TableOptions) -> TableOptions:
     given: dict[str, Any] = {}
     given["comment"] = text_of(properties, "comment")

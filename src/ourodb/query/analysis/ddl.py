@@ -26,7 +26,7 @@ from ourodb.cql.schema.names import (
     is_local_keyspace,
     meant_keyspace,
 )
-from ourodb.cql.schema.options import new_options, portable, with_present_names
+from ourodb.cql.schema.options import new_options, with_present_names
 from ourodb.cql.schema.properties import Properties, check_known, map_of, text_of
 from ourodb.cql.schema.tables import check_room
 from ourodb.cql.schema.type_names import is_plain, resolve_type, types_of
@@ -102,7 +102,7 @@ def analyse_ddl(
             change = _create_view(statement, schema, keyspace, clock, random)
         case ast.AlterView(view, properties, if_exists):
             holder = _authorized_in(view, keyspace, "ALTER")
-            change = changes.AlterView(holder, view.name, portable(_checked(properties))[0], if_exists)
+            change = changes.AlterView(holder, view.name, dict(_checked(properties)), if_exists)
         case ast.DropView(view, if_exists):
             change = changes.DropView(_authorized_in(view, keyspace, "DROP"), view.name, if_exists)
         case ast.CreateFunction():
@@ -132,7 +132,7 @@ def analyse_ddl(
     says_copies = isinstance(change, changes.AlterKeyspace) and change.replication is not None
     if change is None or (apply(schema, change)[0] is schema and not says_copies):
         return CheckedChange(None, tuple(warnings))
-    # The metadata log can't check these: its entries have to mean the same on nodes of the last release.
+    # The metadata log can't check these: each start replays its entries, and older ones didn't pass these checks.
     if isinstance(change, changes.CopyTable):
         check_room(schema, change)
     elif isinstance(change, changes.DropType):
@@ -172,7 +172,6 @@ def _create_table(
     [primary_key] = statement.primary_keys
     if statement.compact_storage and columns:
         _check_compact(statement, primary_key, types)
-    properties, memtable = portable(given)
     return changes.CreateTable(
         keyspace=keyspace,
         table=table.name,
@@ -181,9 +180,8 @@ def _create_table(
         partition_key=primary_key.partition_key,
         clustering=primary_key.clustering,
         clustering_order=statement.clustering_order,
-        properties={name: value for name, value in properties.items() if name != "id"},
+        properties={name: value for name, value in given.items() if name != "id"},
         if_not_exists=statement.if_not_exists,
-        memtable=memtable,
         compact_storage=statement.compact_storage,
     )
 
@@ -207,7 +205,7 @@ def _create_table_like(
         source=source.name,
         id=_table_id(statement.properties, clock, random),
         with_indexes=statement.with_indexes,
-        properties={name: value for name, value in portable(given)[0].items() if name != "id"},
+        properties={name: value for name, value in given.items() if name != "id"},
         if_not_exists=statement.if_not_exists,
     )
 
@@ -295,7 +293,7 @@ def _alter_table(
     match statement.alteration:
         case ast.AddColumns(columns, if_not_exists):
             if altered.compact_storage:
-                # Only here: nodes of the first release, which don't know, carry out what others have checked.
+                # Only here: the metadata log may have older entries that did add such a column.
                 raise InvalidRequest("Cannot add new column to a COMPACT STORAGE table")
             for column in columns:
                 _check_column(column)
@@ -318,8 +316,7 @@ def _alter_table(
         case ast.RenameColumns(renames):
             return changes.RenameColumns(*where, renames, if_exists)
         case ast.SetTableProperties(properties):
-            accepted, memtable = portable(_checked(properties))
-            return changes.AlterTableOptions(*where, accepted, if_exists, memtable)
+            return changes.AlterTableOptions(*where, dict(_checked(properties)), if_exists)
         case ast.Unsupported.TYPE:
             raise InvalidRequest("Altering column types is no longer supported")
         case ast.Unsupported.MASKED | ast.Unsupported.CHECK:
@@ -406,7 +403,7 @@ def _create_view(
         partition_key=statement.primary_key.partition_key,
         clustering=statement.primary_key.clustering,
         clustering_order=_order_of_view(statement, schema, keyspace),
-        properties={name: value for name, value in portable(given)[0].items() if name != "id"},
+        properties={name: value for name, value in given.items() if name != "id"},
         if_not_exists=statement.if_not_exists,
     )
     after, _ = apply(schema, change)

@@ -21,7 +21,7 @@ HISTORY: Final = "history_seconds"
 HISTORY_LEAST, HISTORY_MOST = 10, 30 * 86_400
 TIMESTAMPS: Final = "timestamps"
 REFUSE, BATCH_ORDER, WISH = "refuse", "batch_order", "wish"
-"""The last two mean the same. DESCRIBE writes the last, which older releases read too."""
+"""The last two mean the same. DESCRIBE writes the last."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,6 @@ from functools import partial
 from ourodb.base import limits
 from ourodb.base.ports import MICROS, Clock, NodeId, Store
 from ourodb.base.time_slices import SlicedWork
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.moves import Stage
 from ourodb.cql.schema.keyspaces import LOCAL
@@ -75,7 +74,6 @@ class Coordinator:
         self.range_writes: RangeWrites
         self.slicer = writes.slicer
         peers.caught_up(view.epoch)
-        self._follow_steps(view)
         self._view = view
         self._writes = writes
         self._clock = clock
@@ -101,14 +99,8 @@ class Coordinator:
     def view_changed(self, view: ClusterView) -> None:
         """Adopt a new view from the metadata log, and discard the routes."""
         self._view = view
-        self._follow_steps(view)
         self._routes.clear()
         self.peers.caught_up(view.epoch)
-
-    def _follow_steps(self, view: ClusterView) -> None:
-        """Enable the messages that all members now understand."""
-        self.fetches.reads_named = view.supports(features.NAMED_READS)
-        self.peers.feature_level = view.feature_level
 
     def reachability_changed(self) -> None:
         """Discard the routes, because a node went up or down or the order by latency may have changed."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
-from ourodb.cluster.gossip import features
 from ourodb.replication.fetch import Fetch
 from ourodb.replication.fetch_context import FetchContext
 from ourodb.replication.ranges.client.read_requests import RangeFetch
@@ -28,7 +27,7 @@ class Fetches(FetchContext):
 
     def may_ask_for_totals(self, route: Route, level: int) -> bool:
         """Whether one replica's reply decides, even if the fetch starts over with more replicas."""
-        return self.peers.supports(features.TOTALS) and (route.range is not None or level in AT_ONE)
+        return route.range is not None or level in AT_ONE
 
     def begin(self, command: ReadCommand, route: Route, level: int) -> AnyFetch:
         """Ask the nodes that the level calls for.

@@ -27,7 +27,6 @@ from typing import Final, Protocol
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.base.time_slices import SlicedWork
-from ourodb.cluster.gossip import features
 from ourodb.cql.schema.model import Table
 from ourodb.cql.wire.codes import BATCH_LOGGED, Consistency
 from ourodb.errors import InvalidRequest, OuroError, RequestError, Unavailable, WriteTimeout
@@ -169,7 +168,6 @@ class Modifier:
             left = [each for each in by_partition.pop(partition, ()) if not _deletes(deleted, each)]
             if left:
                 by_partition[partition] = left
-            if left and coordinator.cluster.supports(features.COUNTER_DELETIONS):
                 carried[partition] = mutation
             else:
                 plain.append((keyspace, mutation))
@@ -408,7 +406,7 @@ class Pieces:
 
     def _cut(self) -> bool:
         """Queue the pieces of what was refused; False: it has only one partition."""
-        partitions = self._job.command(names_reads=False).partitions
+        partitions = self._job.command().partitions
         step = -(-len(partitions) // PIECES)
         self._left += [frozenset(partitions[at : at + step]) for at in range(0, len(partitions), step)]
         return len(partitions) > 1

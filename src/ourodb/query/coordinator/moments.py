@@ -215,7 +215,7 @@ class ReadMoments:
         """Return the earlier pages' moment and their second of expiry; zeros: they had none, or another will do."""
         if options.paging_state is None or options.restarts:
             return 0, 0
-        state = self._seal.open(options.paging_state, plan.hash, plan.table_hash)
+        state = self._seal.open(options.paging_state, plan.table_hash)
         # The moment of one partition is its range's last change, which may be long before the first page.
         began_us = state.at_us if plan.is_of_many else max(state.at_us, state.now_s * MICROS)
         is_old = options.clock.wall_us() - began_us > kept_s * MICROS

@@ -59,7 +59,7 @@ class NamedRows:
 
     def read(self, names: Sequence[Name], now_s: int, watch: TombstoneWatch) -> Generator[LiveRow | Pause]:
         """Yield the rows in the order of their names; adjacent rows of a partition share one ``LivePartition``."""
-        if self._is_here or not self._context.reads_named:
+        if self._is_here:
             apart = [(position, ((key, key + LAST),)) for position, key in names]
             yield from self.read_partitions(apart, now_s, watch)
             return

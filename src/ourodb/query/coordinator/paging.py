@@ -4,13 +4,12 @@ The client keeps a state and sends it back, so a keyed hash seals all of it, and
 before any of it is used. It holds the row after which to continue and what is left of the limits. It says nothing of
 how the page was made, so the next page may have another size or other columns.
 
-    u8 version = 1 | 8 bytes statement | i32 rows left | i32 rows left in the partition | u8 flags
+    u8 version = 1 | 8 bytes unused | i32 rows left | i32 rows left in the partition | u8 flags
     u32 length, position | [u32 length, clustering key] | [u64 moment] | [u32 now] | 8 bytes table
     16 bytes keyed BLAKE2s of all before
 
 The table's hash identifies how position and clustering key are encoded, so any statement on that table can continue
-from them. Nodes of the first release neither write nor read it: with them, a state is valid only for the statement that
-it was made for.
+from them.
 """
 
 from __future__ import annotations
@@ -18,7 +17,6 @@ from __future__ import annotations
 import hashlib
 import hmac
 import struct
-from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from ourodb.base import limits
@@ -30,15 +28,13 @@ _HAS_CLUSTERING: Final = 0x01
 _PARTITION_DONE: Final = 0x02
 _HAS_MOMENT: Final = 0x04
 _HAS_NOW: Final = 0x08
-_HEAD = struct.Struct(">B8siiB")
+_HEAD = struct.Struct(">B8xiiB")
 _LENGTH = struct.Struct(">I")
 _MOMENT = struct.Struct(">Q")
 _NOW = struct.Struct(">I")
 
 INVALID: Final = "Invalid value for the paging state"
-OF_ANOTHER_TABLE: Final = (
-    f"{INVALID}: it was made for another table, or by an older node for another statement"
-)
+OF_ANOTHER_TABLE: Final = f"{INVALID}: it was made for another table"
 OF_ANOTHER_PARTITION: Final = f"{INVALID}: its partition isn't among those that are read"
 
 
@@ -67,24 +63,21 @@ class PagingState(NamedTuple):
 class PagingSeal:
     """Seals and opens paging states with one node's or cluster's key."""
 
-    __slots__ = ("_key", "_tells_now")
+    __slots__ = ("_key",)
 
-    def __init__(self, key: bytes, tells_now: Callable[[], bool] = lambda: True) -> None:
+    def __init__(self, key: bytes) -> None:
         """
         Args:
             key: secret; up to 32 bytes.
-            tells_now: whether all nodes know states with ``now_s``.
         """
         self._key = key
-        self._tells_now = tells_now
 
     def _tag(self, body: bytes) -> bytes:
         return hashlib.blake2s(body, key=self._key, digest_size=_TAG_BYTES).digest()
 
-    def seal(self, state: PagingState, statement: bytes, table: bytes) -> bytes:
+    def seal(self, state: PagingState, table: bytes) -> bytes:
         """
         Args:
-            statement: ``SelectPlan.hash``.
             table: ``SelectPlan.table_hash``.
         """
         clustering = state.clustering_key
@@ -94,12 +87,12 @@ class PagingSeal:
         if state.at_us:
             flags |= _HAS_MOMENT
         now = b""
-        if state.now_s and self._tells_now():
+        if state.now_s:
             flags |= _HAS_NOW
             now = _NOW.pack(state.now_s)
         body = b"".join(
             (
-                _HEAD.pack(VERSION, statement, state.remaining, state.remaining_in_partition, flags),
+                _HEAD.pack(VERSION, state.remaining, state.remaining_in_partition, flags),
                 _LENGTH.pack(len(state.position)),
                 state.position,
                 b"" if clustering is None else _LENGTH.pack(len(clustering)) + clustering,
@@ -110,10 +103,10 @@ class PagingSeal:
         )
         return body + self._tag(body)
 
-    def open(self, sealed: bytes, statement: bytes, table: bytes) -> PagingState:
+    def open(self, sealed: bytes, table: bytes) -> PagingState:
         """
         Args:
-            statement, table: as for ``seal``.
+            table: as for ``seal``.
         Raises:
             InvalidRequest: it wasn't sealed with this key, or is of another table.
         """
@@ -122,7 +115,7 @@ class PagingSeal:
         body = sealed[:-_TAG_BYTES]
         if not hmac.compare_digest(self._tag(body), sealed[-_TAG_BYTES:]):
             raise InvalidRequest(INVALID)
-        version, of_statement, remaining, remaining_in_partition, flags = _HEAD.unpack_from(body)
+        version, remaining, remaining_in_partition, flags = _HEAD.unpack_from(body)
         if version != VERSION:
             raise InvalidRequest(INVALID)
         offset = _HEAD.size
@@ -137,8 +130,7 @@ class PagingSeal:
         if flags & _HAS_NOW:
             (now_s,) = _NOW.unpack_from(body, offset)
             offset += _NOW.size
-        of_table = body[offset:]
-        if of_table != table if of_table else of_statement != statement:
+        if body[offset:] != table:
             raise InvalidRequest(OF_ANOTHER_TABLE)
         return PagingState(
             position,

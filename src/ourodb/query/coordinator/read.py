@@ -195,7 +195,7 @@ class Read:
         self._bytes_left = limits.PAGE_BYTES_MAX if paged else limits.RESULT_BYTES_MAX
         state = None
         if command.paging_state is not None:
-            state = seal.open(command.paging_state, plan.hash, plan.table_hash)
+            state = seal.open(command.paging_state, plan.table_hash)
             self._limit_left = min(self._limit_left, state.remaining)
         self._copying: CopySettings | None = None
         self._whole: WholeGroup | None = None
@@ -567,7 +567,7 @@ class Read:
             self._at_us,
             self._command.now_s if self._at_us else 0,
         )
-        self.paging_state = self._seal.seal(state, self._plan.hash, self._plan.table_hash)
+        self.paging_state = self._seal.seal(state, self._plan.table_hash)
 
     def _sort_out(self, limit: int) -> None:
         if self._command.sort is not None:

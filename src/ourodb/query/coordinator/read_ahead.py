@@ -21,7 +21,6 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.errors import RequestError
 from ourodb.query.coordinator.fetches import AnyFetch, Fetches
 from ourodb.replication.fetch import Fetch
@@ -163,9 +162,7 @@ class Budget:
         if peers.me in nodes:
             return peers.me
         live = [node for node in nodes if peers.up.get(node)]
-        return (
-            min(live, key=peers.round_trips.of_ms) if live and peers.supports(features.SURVEYS) else NodeId(0)
-        )
+        return min(live, key=peers.round_trips.of_ms) if live else NodeId(0)
 
 
 class RangesAhead:

@@ -14,7 +14,6 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.ports import Random
-from ourodb.cluster.gossip import features
 from ourodb.cql.schema.model import Table, View
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest
@@ -124,7 +123,7 @@ class RowSources:
 
     def _isolated(self, rows: ReplicatedRows, options: ExecuteOptions) -> ReplicatedRows:
         """Rows of the ring, with each partition in one state of each replica."""
-        if self._coordinator.peers.supports(features.NUMBERED_READINGS) and rows.rows.table.clustering:
+        if rows.rows.table.clustering:
             rows.readings = PartitionReadings(rows.context, rows.level, self._new_reading, options)
         return rows
 
@@ -167,7 +166,7 @@ class RowSources:
         is_here = self._answers_alone(routes, EVERYWHERE, level)
         if is_here:
             rows = rows.frozen(self._store.frozen())
-        elif self._coordinator.peers.supports(features.NUMBERED_READINGS) and not routes.keyspace.has_leaders:
+        elif not routes.keyspace.has_leaders:
             number = self._new_reading()
             rows = rows.frozen(self._rows.readings.of(number), number)
         return NamedRows(self._replicated(rows, level, rows_max), is_here=is_here)

@@ -7,8 +7,7 @@ partition of the view has to ask all ranges of the table.
 
 A row whose key in the view has just changed may have entries at the old and the new key; it is returned where its
 values put it. Each replica serves entries and rows from one snapshot (``storage.read.frozen``), so the row can't be
-missed at both. Older nodes have no such snapshots: while the cluster has one, a row whose key changes during a read may
-be missed.
+missed at both.
 
 The clustering key of a view's row ends with the key of the base row. Two base rows may have the same key in the view if
 their values compare equal but differ in bytes, and a page may end between them.

@@ -10,7 +10,6 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.ports import MICROS, Timer
-from ourodb.cluster.gossip import features
 from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.names import CLOSED, POSTGRES_KEYSPACE, qualified
 from ourodb.errors import InvalidRequest, OuroError
@@ -116,10 +115,6 @@ class Feeds:
             )
         if not table.options.cdc:
             raise without_cdc(table)
-        if not view.supports(features.CHANGE_FEED):
-            raise Refused(
-                "changes can be followed once all nodes run this release: upgrade the others", retry=True
-            )
         return table
 
     def _position(self, table: Table, since: str | None) -> Position:

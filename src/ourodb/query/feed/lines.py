@@ -27,7 +27,7 @@ def line(**entries: Any) -> bytes:
 
 
 def shape_of(table: Table) -> int:
-    """Return the checksum that nodes of release 3 compare in place of a position's basis (``basis``)."""
+    """Return a checksum of the table's key and of its columns that were added again, which a position keeps."""
     key = table.partition_key + table.clustering
     added_again = [
         (name, one.dropped_at) for name, one in sorted(table.dropped.items()) if name in table.columns

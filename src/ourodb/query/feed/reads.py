@@ -115,7 +115,7 @@ class ChunkRead:
                 self._end(node, None)
                 return
             if replica not in self.absent:
-                self.purged[replica] = answer.reached.stamp if answer.purged is None else answer.purged
+                self.purged[replica] = answer.purged
             self._end(node, chunk)
 
         nothing = ChangesRead(self._command.rows.table.incarnation, Cursor(0, 0, b""), self._command.now_s, 0)

@@ -175,7 +175,6 @@ class SelectPlan:
         specs: the result's columns.
         may_change: a schema change can alter these columns, because of ``*`` or user types.
         warnings: for the client, at each execution.
-        hash: the statement's hash, by which older nodes recognize its paging states.
         table_hash: a hash of the table's name and key types; paging states with another one are refused.
         point: the fast path to one row, or None.
         recipe: finds that row's key in an EXECUTE, or None.
@@ -197,7 +196,6 @@ class SelectPlan:
         "called",
         "checked",
         "encode",
-        "hash",
         "is_long",
         "keys",
         "may_change",
@@ -245,7 +243,6 @@ class SelectPlan:
         self.specs: list[ColumnSpec] = clause.specs
         self.may_change = clause.is_wildcard or any(spec.type.has(UserType) for spec in clause.specs)
         self.text = text
-        self.hash = _hash(f"{table.keyspace}.{table.name}/{table.id}/{table.incarnation}\0{text}")
         self.table_hash = _hash(f"{table.keyspace}.{table.name}\0{_key_types(table)}")
         self.is_long = len(text) > LARGE_REQUEST_BYTES
         self._metadata: dict[int, RowsMetadata] = {}

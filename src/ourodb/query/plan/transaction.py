@@ -84,7 +84,6 @@ class TransactionPlan:
         updates: what is changed, if the conditions hold; later ones win over earlier ones.
         read_by: for each update the columns of the rows it changes that it has to know first.
         read_tables: those that the client needs the right to read.
-        has_extended_syntax: a leader without ``EXTENDED_TRANSACTIONS`` would refuse it, or evaluate it wrongly.
         point_plan: the fast path, if it is about single rows that are each named by their whole key; else None.
         source: the text, and the keyspace for names that have none, of which a leader makes the same plan.
     """
@@ -95,7 +94,6 @@ class TransactionPlan:
         "_references",
         "_shown",
         "_specs",
-        "has_extended_syntax",
         "lets",
         "partition_key_indexes",
         "point_plan",
@@ -164,11 +162,6 @@ class TransactionPlan:
         self.point_plan = PointTransaction(reads, self.updates) if is_point else None
         summing = [each.table for each in modifications if _summed_row_by_row(each)]
         self.read_tables = [plan.table for plan in reads] + summing
-        self.has_extended_syntax = (
-            any(map(_has_sum_of_release_4, modifications))
-            or any(reference.inner for reference in self._references)
-            or any(map(_has_syntax_of_release_4, statement.updates))
-        )
 
     @property
     def tables(self) -> list[Table]:
@@ -256,7 +249,6 @@ class TransactionPlan:
             return
         selectors = tuple(ast.Selector(ast.ColumnRef(column.name)) for column in summed)
         try:
-            # Even where no LET comes of it: all releases have to number the calls in WHERE alike (``Draws``).
             plan = compile_select(ast.Select(update.table, selectors, update.where), context)
         except InvalidRequest:
             # If WHERE is wrong for the update too, its analysis says so.
@@ -347,28 +339,6 @@ def _summed_row_by_row(modification: Modification) -> list[int]:
     return [
         each.column.id for each in modification.operations if each.reads and not each.column.type.is_multicell
     ]
-
-
-def _has_sum_of_release_4(modification: Modification) -> bool:
-    """Of the sums without a LET, older releases know only those that add once to columns of one static row."""
-    summed, key = _summed_row_by_row(modification), modification.key
-    return bool(summed) and (key is None or key.clustering is not None or len(set(summed)) < len(summed))
-
-
-def _has_syntax_of_release_4(update: Update) -> bool:
-    """Whether it has ``v = x + row.column``, the same with a minus, or ``v = v - x - y``."""
-    if not isinstance(update, ast.Update):
-        return False
-    for assignment in update.assignments:
-        if isinstance(assignment, ast.AddToColumn) and assignment.op == "-":
-            if isinstance(assignment.value, ast.Arithmetic) and assignment.value.op in "+-":
-                return True
-        term: object = assignment.value if isinstance(assignment, ast.SetColumn) else None
-        while isinstance(term, ast.Arithmetic):
-            if term.op in "+-" and list(references_in(term.right)):
-                return True
-            term = term.left
-    return False
 
 
 def _select(

@@ -26,7 +26,6 @@ from typing import TYPE_CHECKING, Any, Final
 from ourodb.base import limits
 from ourodb.base.observe.metrics import Tally
 from ourodb.base.ports import LATER, MICROS, Clock, Random
-from ourodb.cluster.gossip import features
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.connection import Request
 from ourodb.cql.wire.requests import decode_execute
@@ -481,7 +480,7 @@ class Bundles:
             if not bundle.requests:
                 return
         # At ANY each write needs its own hint.
-        if bundle.level == codes.Consistency.ANY or not self._coordinator.peers.supports(features.BUNDLES):
+        if bundle.level == codes.Consistency.ANY:
             self._write_each(bundle, None)
             return
         bundle.will_come()
@@ -494,12 +493,9 @@ class Bundles:
 
     def _count(self, bundle: Bundle, plan: ModificationPlan, route: Route) -> None:
         """Start increments. One that was added is never declined or sent again: it would count twice."""
-        count = 0
-        if self._coordinator.peers.supports(features.BUNDLES):
-            done = partial(self._written, bundle)
-            signs = {each.column.id: each.sign for each in plan.modification.operations}
-            count = self._counters.add_together(signs, bundle.items, route, bundle.level, done)
-        bundle.keep(count)
+        done = partial(self._written, bundle)
+        signs = {each.column.id: each.sign for each in plan.modification.operations}
+        bundle.keep(self._counters.add_together(signs, bundle.items, route, bundle.level, done))
 
     def _decide(self, bundle: Bundle, plan: ModificationPlan, route: Route) -> None:
         """Start statements with conditions. One that was decided is never declined."""
@@ -593,11 +589,7 @@ class Bundles:
             if plan.point is None and route.range is None and not rows.is_multicell:
                 self._fetch_slices(bundle, plan, rows, route)
                 return []
-            if (
-                len(bundle.requests) > 1
-                and plan.point is not None
-                and coordinator.peers.supports(features.BUNDLES)
-            ):
+            if len(bundle.requests) > 1 and plan.point is not None:
                 most = _fitting(plan.record_bytes, route)
                 if most < len(bundle.requests):
                     return self._read_large(bundle, plan, route, most)

@@ -5,13 +5,12 @@ A plan's class says how it runs (``processor``). A refusal that another schema m
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
 from ourodb.base import limits
 from ourodb.base.observe.metrics import Tallies
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.model import Schema, Table
 from ourodb.cql.schema.names import check_open
@@ -25,7 +24,6 @@ from ourodb.query.plan.batch import BatchPlan
 from ourodb.query.plan.modification import ModificationPlan
 from ourodb.query.plan.transaction import TransactionPlan
 from ourodb.query.session.access.roles import ROLE_STATEMENTS
-from ourodb.query.session.changes import needs_upgrade
 from ourodb.query.session.plans import (
     DDL_STATEMENTS,
     DdlPlan,
@@ -65,21 +63,12 @@ class Compiler:
 
     Attributes:
         view, epoch: what statements are compiled against; the processor moves both on.
-        members_without: returns the members that lack a feature level (``cluster.gossip.features``).
         planned: counts the plans that it has made.
     """
 
-    def __init__(
-        self,
-        view: ClusterView,
-        rows: Rows,
-        reads: Reads,
-        tallies: Tallies,
-        members_without: Callable[[int], list[str]],
-    ) -> None:
+    def __init__(self, view: ClusterView, rows: Rows, reads: Reads, tallies: Tallies) -> None:
         self.view = view
         self.epoch = view.epoch
-        self.members_without = members_without
         self.planned = 0
         self._rows = rows
         self._reads = reads
@@ -121,24 +110,7 @@ class Compiler:
         """
         self.planned += 1
         with against_schema():
-            plan = self._compile(statement, text, keyspace)
-            self._check_members_know(plan)
-            return plan
-
-    def _check_members_know(self, plan: Plan) -> None:
-        """Refuse to write what some members couldn't read."""
-        changes: Sequence[ModificationPlan] = ()
-        if isinstance(plan, ModificationPlan):
-            changes = (plan,)
-        elif isinstance(plan, BatchPlan):
-            changes = plan.plans
-        elif isinstance(plan, TransactionPlan):
-            changes = plan.updates
-        has_short_rows = any(change.modification.is_of_short_row for change in changes)
-        if not has_short_rows or self.view.supports(features.SHORT_ROWS):
-            return
-        if former := self.members_without(features.SHORT_ROWS):
-            raise needs_upgrade("Rows without their last clustering values", former)
+            return self._compile(statement, text, keyspace)
 
     def _compile(self, statement: Any, text: str, keyspace: str | None) -> Plan:
         if isinstance(statement, ast.Insert | ast.InsertJson | ast.Update | ast.Delete):

@@ -16,7 +16,6 @@ from typing import Any, Final
 from ourodb.base import limits
 from ourodb.base.ports import Clock, Random
 from ourodb.base.time_slices import SlicedWork
-from ourodb.cluster.gossip import features
 from ourodb.cql.schema.model import Table
 from ourodb.cql.wire.primitives import UNSET, UnsetType, Value
 from ourodb.errors import InvalidRequest, RequestError
@@ -51,7 +50,7 @@ STORED_ROWS_MAX: Final = 8
 """A command of one partition with no more rows than this reads them straight from the leader's store."""
 
 FIRST_ROWS: Final = 100
-"""Among so many stored rows a gateway of a ring that is being upgraded looks for the one that a refusal shows."""
+"""The stored rows that a large batch reads of its partition if its conditions name only the static row."""
 
 KEPT_TEXT_MAX: Final = 128 * limits.KIB
 """A leader compiles a longer statement anew each time."""
@@ -127,14 +126,8 @@ class Evaluator:
             if plan is None:
                 try:
                     plan = yield from self.compiling(text, keyspace)
-                except (RequestError, SchemaMismatch) as error:
-                    # Under the same schema, the gateway is of a release that accepts what this one refuses.
-                    is_same = not command.is_redefined(self.coordinator.cluster.schema)
-                    done(
-                        error.error
-                        if is_same and isinstance(error, SchemaMismatch)
-                        else Aborted(OTHER_SCHEMA)
-                    )
+                except RequestError, SchemaMismatch:
+                    done(Aborted(OTHER_SCHEMA))
                     return
                 self._plans.offer(text, keyspace, self.coordinator.cluster.epoch, plan)
             plans.append(plan)
@@ -348,7 +341,7 @@ class ModificationJob:
         runs = [(plan.source, values) for plan, values in bound if plan.source is not None]
         self._execution = Execution(runs, options, program)
 
-    def command(self, *, names_reads: bool) -> Command:
+    def command(self) -> Command:
         """As of ``Job``."""
         bound, options = self._bound, self._options
         if not self._is_conditional:
@@ -357,7 +350,7 @@ class ModificationJob:
             return footprint.command(self._execution.program())
         table, position, slices, rows_max, shows_first = self._evaluator.conditional.reads(bound, options)
         place, reads = (table.keyspace, position), []
-        if names_reads or (len(bound) > STORED_ROWS_MAX and not shows_first):
+        if len(bound) > STORED_ROWS_MAX and not shows_first:
             reads.append(Read(place, table.incarnation, None, slices, FIRST_ROWS if rows_max == 1 else 0))
         program = self._execution.program()
         program.in_batch = self._in_batch
@@ -398,11 +391,11 @@ class CounterJob:
         self._deltas = deltas
         self._keys = deltas[0].keys
 
-    def command(self, *, names_reads: bool) -> Command:
+    def command(self) -> Command:
         """As of ``Job``."""
         table, deltas = self._keys.table, self._deltas
         place, reads = (table.keyspace, deltas[0].position), []
-        if names_reads or len(deltas) > STORED_ROWS_MAX:
+        if len(deltas) > STORED_ROWS_MAX:
             slices = union(_slices(self._keys, [each.clustering for each in deltas]))
             reads.append(Read(place, table.incarnation, slices=slices))
         program = Increments(
@@ -457,7 +450,7 @@ class TransactionJob:
                 else plan.point_plan.named(program.rows)
             )
 
-    def command(self, *, names_reads: bool) -> Command:
+    def command(self) -> Command:
         """As of ``Job``."""
         plan, values, options, named = self._plan, self._values, self._options, self.named
         if plan.point_plan is None:
@@ -466,8 +459,7 @@ class TransactionJob:
             if plan.returned is not None:
                 selects.append((plan.returned, plan.returned.bind(values, options)))
             # A leader counts the rows that are live by its own clock.
-            view = self._evaluator.coordinator.cluster
-            may_limit = view.supports(features.REPEATED_READS) and not options.is_clients_now
+            may_limit = not options.is_clients_now
             for select, command in selects:
                 positions, limit = command.positions or (), _partition_limit(command)
                 if may_limit and limit < UNLIMITED and select.point is None:

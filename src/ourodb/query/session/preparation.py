@@ -18,7 +18,7 @@ back with other columns while clients still hold the old ones.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -53,18 +53,9 @@ class MayBeBehind(Exception):
 
 
 class Preparer:
-    """Attributes:
-    has_former_peers: whether the cluster has nodes of the first release, which know only ids without types.
-    """
+    """Prepares the statements of one node, and finds them again."""
 
-    def __init__(
-        self,
-        compiler: Compiler,
-        prepared: PreparedStatements[Any],
-        clock: Clock,
-        has_former_peers: Callable[[], bool],
-    ) -> None:
-        self.has_former_peers = has_former_peers
+    def __init__(self, compiler: Compiler, prepared: PreparedStatements[Any], clock: Clock) -> None:
         self._compiler = compiler
         self._prepared = prepared
         self._clock = clock
@@ -98,8 +89,7 @@ class Preparer:
         known = self.known(text, in_use) or compiled or self.compiled(text, in_use)
         plan = known.plan
         stems = stem_of(text, known.keyspace), stem_of(text, in_use)
-        typed = statement_id(stems[0], _types(plan))
-        id = stems[1] if self.has_former_peers() and self._takes(stems[1], plan) else typed
+        id = typed = statement_id(stems[0], _types(plan))
         now_ms = self._now_ms()
         asked = None if knowledge is None else knowledge.asked(stems, now_ms)
         if knowledge is not None and asked is not None:

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any
 
 import structlog
+from msgspec import structs
 
 from ourodb.base import limits
 from ourodb.base.observe.metrics import Tallies
@@ -56,7 +57,7 @@ from ourodb.query.session.access.roles import RoleStatements
 from ourodb.query.session.access.users import User
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.bundles import Bundles
-from ourodb.query.session.changes import as_all_know, level_of, needs_upgrade, put_off
+from ourodb.query.session.changes import put_off
 from ourodb.query.session.compiler import Compiler, against_schema, is_long
 from ourodb.query.session.events import Listeners
 from ourodb.query.session.long_statements import LongStatements
@@ -69,7 +70,6 @@ from ourodb.query.session.plans import (
     DescribePlan,
     Plan,
     RolePlan,
-    SchemaMismatch,
     SqlPlan,
     UsePlan,
     is_current,
@@ -98,9 +98,6 @@ Infos = Callable[[], tuple[NodeInfo, list[NodeInfo]]]
 """This node and the others, as the system tables show them."""
 
 
-LOOKS_MAX = 8
-LOOK_MS = 250
-"""The time between two checks whether all members have the feature level that a schema change needs."""
 COMPILE_UNITS = 16
 """Compiling one statement takes about as long as binding the values of this many."""
 
@@ -145,8 +142,6 @@ class QueryProcessor:
         roles: RoleStatements,
         journal: Journal,
         tallies: Tallies,
-        members_without: Callable[[int], list[str]],
-        has_former_peers: Callable[[], bool],
         prepared_bytes_max: int,
     ) -> None:
         """Args:
@@ -156,7 +151,7 @@ class QueryProcessor:
         """
         clock, scheduler, peers = ports.clock, ports.scheduler, coordinator.peers
         self._infos = infos
-        self.compiler = compiler = Compiler(metadata.view, rows, reads, tallies, members_without)
+        self.compiler = compiler = Compiler(metadata.view, rows, reads, tallies)
         self.traces = Traces(ports, coordinator, rows, address, lambda: compiler.view)
         self.prepared: PreparedStatements[Any] = PreparedStatements(prepared_bytes_max)
         self.clock = clock
@@ -180,7 +175,7 @@ class QueryProcessor:
         self.listeners = Listeners()
         self.pause_detector = PauseDetector(clock, self.inquire)
         self.index_builds.follow(self.schema)
-        self.preparer = Preparer(compiler, self.prepared, clock, has_former_peers)
+        self.preparer = Preparer(compiler, self.prepared, clock)
         self._long = LongStatements(compiler, self.preparer, ports.in_thread)
         self._schema_barrier = SchemaBarrier(coordinator, scheduler)
         self._leader_hints = LeaderHints(coordinator)
@@ -447,10 +442,7 @@ class QueryProcessor:
 
     # Schema
 
-    def _run_ddl(self, session: Session, plan: DdlPlan, answer: Answer, looks: int = 0) -> None:
-        """Args:
-        looks: how often the node has already waited for members to report the needed feature level.
-        """
+    def _run_ddl(self, session: Session, plan: DdlPlan, answer: Answer) -> None:
         answer.about, answer.noted_ns = AuditedStatement("schema", plan.text), ALWAYS
         data_centers = dict(Counter([member.data_center for member in self.compiler.view.members.values()]))
         with against_schema():
@@ -464,25 +456,10 @@ class QueryProcessor:
         change = checked.change
         if isinstance(change, CreateFunction | CreateAggregate):
             self.functions.check_enabled()
-        level, what = level_of(change)
-        if level and (former := self.compiler.members_without(level)):
-            if looks < LOOKS_MAX:
-                # A node that has just started is heard within a second.
-                def again() -> None:
-                    try:
-                        self._run_ddl(session, plan, answer, looks + 1)
-                    except SchemaMismatch as error:
-                        answer.error(error.error)
-                    except OuroError as error:
-                        answer.fail(error)
-
-                answer.will_come()
-                self.scheduler.after(LOOK_MS, again)
-                return
-            raise needs_upgrade(what, former)
         answer.will_come()
         now_us = self._timestamps.next_us()
-        change, lacks = as_all_know(change, self.compiler.members_without, now_us)
+        if isinstance(change, TruncateTable):
+            change = structs.replace(change, at_us=now_us)
         before = self.compiler.epoch
 
         def done(outcome: Applied | OuroError) -> None:
@@ -490,7 +467,7 @@ class QueryProcessor:
                 answer.fail(outcome)
                 return
             waits = put_off(outcome.view, change, self._coordinator.peers.up)
-            answer.warnings = [*checked.warnings, *lacks, *outcome.warnings, *waits]
+            answer.warnings = [*checked.warnings, *outcome.warnings, *waits]
 
             def tell(unheard: str) -> None:
                 if unheard and isinstance(change, TruncateTable):

@@ -8,8 +8,8 @@ Drivers encode values by the types that came with the id, and most keep doing so
 the id contains the types, any node can detect a value that was encoded for an outdated type, even if it has never seen
 the statement. A user-defined type that gained fields still reads older values, so older ids stay valid for it.
 
-Nodes of the first release use only the first 16 bytes. These ids say nothing about types, and are valid, too: clients
-keep them during an upgrade.
+Release 0.1.0 gave only the first 16 bytes. These ids say nothing about types, and are valid, too: a client keeps them
+while its cluster restarts, and most drivers fail if they get another id.
 
 Source: Cassandra's ``QueryProcessor.computeId`` for the first 16 bytes.
 """

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from ourodb.cluster.gossip import features
 from ourodb.cql.schema.model import ColumnKind
 from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest, RequestError
@@ -74,15 +73,7 @@ class TransactionStatements:
             WaitingStatement(evaluator.coordinator, answer, resume).start_when_due()
             return
         answer.will_come()
-        self._gateway.run(
-            job,
-            options.consistency,
-            done,
-            is_transaction=True,
-            only_reads=not plan.updates,
-            evaluates_here=plan.has_extended_syntax
-            and not evaluator.coordinator.cluster.supports(features.EXTENDED_TRANSACTIONS),
-        )
+        self._gateway.run(job, options.consistency, done, is_transaction=True, only_reads=not plan.updates)
 
 
 def _shares_partitions(point_plan: PointTransaction, named: Sequence[NamedRow]) -> bool:

@@ -12,7 +12,6 @@ from functools import partial
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.cluster.gossip import features
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import Outdated, Overloaded, RequestError, WriteTimeout
 from ourodb.query.coordinator.cas import Bound
@@ -132,7 +131,7 @@ class WaitingMutation(WaitingWrite):
         writes, peers = [self], self._coordinator.peers
         # A full disk takes deletions, but refuses a bundle that also has other writes.
         is_full = bool(peers.full_disks) or self._coordinator.fetches.writes.rows.store.read_only is not None
-        if is_full or not peers.supports(features.BUNDLES) or self._level == Consistency.ANY:
+        if is_full or self._level == Consistency.ANY:
             return writes
         turn, room = self.turn, limits.BUNDLE_BYTES_MAX - encoded_bytes(self._mutation)
         while len(turn.followers) == 1 and len(writes) < limits.SLICE_UNITS_MAX:

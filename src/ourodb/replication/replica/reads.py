@@ -50,7 +50,7 @@ from ourodb.storage.read.chunk import (
 )
 from ourodb.storage.read.frozen import CONTINUED, Readings
 from ourodb.storage.read.row import Wait
-from ourodb.storage.records.keys import ALL_ROWS, Slice, next_position
+from ourodb.storage.records.keys import Slice, next_position
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.records.record import CorruptRecord
 from ourodb.storage.rows import Rows, TableRows
@@ -396,10 +396,10 @@ class RangeCommand:
         if self.runs is not None:
             return (yield from following(rows, self.runs, self.start, self.end, most))
         if self.nearest is not None:
-            # Older coordinators name no slices.
-            slices = self.slices or ALL_ROWS
             return (
-                yield from nearing(rows, self.nearest, self.probes, self.start, self.end, slices, self.now_s)
+                yield from nearing(
+                    rows, self.nearest, self.probes, self.start, self.end, self.slices, self.now_s
+                )
             )
         return (yield from finding(rows, self.probes, self.start, self.end, self.resume_after, most))
 
@@ -586,17 +586,17 @@ def decode_command(verb: int, body: bytes, rows: Rows) -> tuple[ReadCommand, boo
     return command, bool(flags & DIGEST)
 
 
-def digesting_of(command: ReadCommand, chunk: Chunk, is_fast: bool) -> SlicedWork[bytes]:
+def digesting_of(command: ReadCommand, chunk: Chunk) -> SlicedWork[bytes]:
     """Return the reply to a request for a digest: the digest, or the encoded chunk if that is small."""
     partitions = chunk.partitions
     if not partitions or (len(partitions) == 1 and len(partitions[0].writes) <= SMALL_RECORDS_MAX):
         encoded = chunk.encode()
         if len(encoded) <= DIGEST_WORTH_BYTES:
             return encoded
-    return (yield from true_digesting(command, chunk, is_fast))
+    return (yield from true_digesting(command, chunk))
 
 
-def true_digesting(command: ReadCommand, chunk: Chunk, is_fast: bool) -> SlicedWork[bytes]:
-    """The digest of a chunk; ``is_fast`` says whether all members have ``FAST_DIGESTS``."""
+def true_digesting(command: ReadCommand, chunk: Chunk) -> SlicedWork[bytes]:
+    """The digest of a chunk, also of a small one."""
     gc_grace_s, dropped = comparable_s(command.rows.table.options), dropped_from(command.rows.keys)
-    return digesting(chunk.partitions, chunk.end, command.now_s, gc_grace_s, dropped, is_fast)
+    return digesting(chunk.partitions, chunk.end, command.now_s, gc_grace_s, dropped, is_fast=True)

@@ -20,7 +20,6 @@ from ourodb.base import limits
 from ourodb.base.ports import DATA as DATA_LANE
 from ourodb.base.ports import MICROS, Clock, Link, NodeId, Store
 from ourodb.base.time_slices import SlicedWork, finish
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import HEADER_BYTES, Verb
 from ourodb.errors import OuroError, Overloaded
 from ourodb.replication.messages import CoordinatorBehind, OversizedRow, encode_failure
@@ -293,10 +292,7 @@ class Replica:
             self._read_failed(verb, body, epoch, results, number, error)
             return
         if isinstance(chunk, Chunk):
-            is_fast = self._peers.supports(features.FAST_DIGESTS)
-            _give(
-                results, number, finish(digesting_of(command, chunk, is_fast)) if digest else chunk.encode()
-            )
+            _give(results, number, finish(digesting_of(command, chunk)) if digest else chunk.encode())
             return
         since = command.rows.use.cleared
         # Partials, since compiled closures that refer to each other would form a reference cycle.
@@ -332,8 +328,7 @@ class Replica:
             return
         yield 1
         digest = digest and not command.is_of_names
-        is_fast = self._peers.supports(features.FAST_DIGESTS)
-        reply = yield from digesting_of(command, chunk, is_fast) if digest else chunk.encoding()
+        reply = yield from digesting_of(command, chunk) if digest else chunk.encoding()
         _give(results, number, reply)
 
     def _check_fence(self, command: ReadCommand, epoch: int) -> None:

@@ -20,7 +20,6 @@ import msgspec
 from ourodb.base import limits
 from ourodb.base.ports import BULK, MICROS, Link, NodeId
 from ourodb.base.time_slices import SlicedWork
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.commands import Command, HandedOver
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.peer.messages import Verb
@@ -61,7 +60,7 @@ _decode = msgspec.msgpack.Decoder(Given).decode
 
 _SILENCES = {
     Silence.LOST: " can't be reached",
-    Silence.EXPIRED: " doesn't answer; if it is up it runs an older release, and has to be upgraded first",
+    Silence.EXPIRED: " doesn't answer",
 }
 
 
@@ -153,7 +152,7 @@ class Giver:
 def give_hints_away(hints: Hints, coordinator: Writer, rows: Rows, host_id: UUID) -> None:
     """Make a leaving member hand its hints for down nodes to other members, as it will be gone when they return."""
     peers = coordinator.peers
-    if hints.is_leaving or not coordinator.cluster.supports(features.HANDOVERS):
+    if hints.is_leaving:
         return
 
     def takers() -> list[NodeId]:
@@ -195,8 +194,6 @@ class Taker:
             done(Overloaded("it is behind in the metadata log"))
         elif not given.former:
             self._writes.slicer.add(self._taking(given.parts, done), done)
-        elif not view.supports(features.HANDOVERS):
-            done(Overloaded("some members run an older release: upgrade them"))
         else:
             command = HandedOver(given.former)
             self._submit(command, lambda outcome: done(outcome if isinstance(outcome, OuroError) else None))

@@ -18,12 +18,11 @@ from ourodb.backup.standby.supervisor import StandbySupervisor
 from ourodb.backup.taking.checkpoints import CheckpointFolders
 from ourodb.backup.taking.copies import Copies
 from ourodb.backup.taking.cut import CutRequest, Cuts
-from ourodb.backup.taking.schedule import NOT_DURABLE, BackupSchedule, Wanted, check_all_encrypt
+from ourodb.backup.taking.schedule import NOT_DURABLE, BackupSchedule, Wanted
 from ourodb.backup.targets.ownership import Lineage
 from ourodb.backup.targets.target import Target
 from ourodb.base import limits
 from ourodb.base.ports import MICROS, NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata import standby_rules
 from ourodb.cluster.metadata.backups import Schedule
 from ourodb.cluster.metadata.commands import BeginBackup, EndBackup
@@ -120,7 +119,6 @@ class BackupRoutes:
         node, target = self._node, request.target
         # It refuses an address with a password, which the log would keep.
         Target(target)
-        self._check_release()
         standby_rules.check_backup(node.view, target)
         command = BeginBackup(target, node.ports.clock.wall_us(), node.peers.me)
         applied: Applied = await answered(node.metadata.submit_member, command)
@@ -128,13 +126,6 @@ class BackupRoutes:
         if run is None or (run.node, run.began_us) != (command.node, command.at_us):
             raise InvalidRequest("a newer backup has taken the place of this one")
         return {"run": run.id, "cluster_id": str(applied.view.cluster_id)}
-
-    def _check_release(self) -> None:
-        if older := self._node.members_without(features.BACKUPS):
-            raise InvalidRequest(
-                f"a backup of the cluster needs this release on all nodes, and {', '.join(older)} may have an older"
-                " one; upgrade or start them, or use 'ouro snapshot' until then"
-            )
 
     async def cut(self, request: CutRequest) -> Cut:
         """Have the nodes make their copies. The reply lists no files."""
@@ -145,7 +136,6 @@ class BackupRoutes:
     async def current(self, request: Run) -> Reply:
         """Whether the run goes on, as a majority of the metadata log has it now."""
         asked, node = request.run, self._node
-        self._check_release()
         await answered(node.metadata.catch_up)
         run = node.view.backups.run
         oldest_us = node.ports.clock.wall_us() - limits.BACKUP_RUN_SECONDS_MAX * MICROS
@@ -155,15 +145,9 @@ class BackupRoutes:
     async def lineage(self) -> Lineage:
         """The cluster's lineage, as a majority of the metadata log has it now."""
         node = self._node
-        self._check_release()
         await answered(node.metadata.catch_up)
         branch, last = node.metadata.term // limits.BRANCH_TERMS, node.view.backups.last
         return Lineage(branch) if last is None else Lineage(branch, last.id, last.began_us)
-
-    async def encryption(self) -> Reply:
-        """Refuse unless all nodes know encrypted backups."""
-        check_all_encrypt(self._node)
-        return {}
 
     async def end(self, end: RunEnd) -> Reply:
         """Record how a run has ended."""

@@ -16,6 +16,10 @@ STEP_REMEDY: Final = (
     "If the clocks are wrong, set them right. If they are right now, run `ouro clock --accept`."
 )
 
+LEAD_REMEDY: Final = (
+    "If the clocks are behind, set them right. Otherwise this needs nothing; see `ouro clock`."
+)
+
 
 def clock_report(node: Member) -> dict[str, Any]:
     """Return the cluster's time, how far the clocks and the timestamps are from it, and the times that are refused."""
@@ -56,12 +60,6 @@ def warnings_of_lead(node: Member) -> list[str]:
     if not node.clock_watch.has_unrecorded_lead:
         return [f"{text}, and run at half speed for {_length(2 * lead_us)}"]
     return [f"{text}, so recovery to a time is refused"]
-
-
-def lead_remedy(node: Member) -> str:
-    if node.foundation.time.may_hold:
-        return "If the clocks are behind, set them right. Otherwise this needs nothing; see `ouro clock`."
-    return "If the clocks are behind, set them right. Otherwise finish the upgrade; see `ouro upgrade`."
 
 
 def accept_step(node: Member, asked: bodies.Clock, done: OnAnswer) -> None:

@@ -15,7 +15,7 @@ from ourodb.replication.detours import broken_links
 from ourodb.replication.ranges.placement.slow_nodes import DISK
 from ourodb.server.admin.backups import warnings_of_backups
 from ourodb.server.admin.change_log import warnings_of_log
-from ourodb.server.admin.clock import STEP_REMEDY, lead_remedy, warnings_of_lead, warnings_of_step
+from ourodb.server.admin.clock import LEAD_REMEDY, STEP_REMEDY, warnings_of_lead, warnings_of_step
 from ourodb.server.admin.down_nodes import remedy_for_down
 from ourodb.server.admin.ranges import warnings_of_ranges, warnings_of_unequal_copies
 from ourodb.server.admin.repair import warnings_of_copies
@@ -62,7 +62,7 @@ def problems(
         warnings_of_log(node),
         warnings_of_options(node),
         (warnings_of_step(node), STEP_REMEDY),
-        (warnings_of_lead(node), lead_remedy(node)),
+        (warnings_of_lead(node), LEAD_REMEDY),
         (_of_clocks(node), "Have all machines take the time from the same servers (NTP)."),
         (of_upgrade, ""),
         (shortages, "Start the nodes that are down." if down else MORE_NODES),

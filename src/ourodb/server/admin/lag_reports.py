@@ -1,6 +1,6 @@
 """Tells all nodes how many of this node's replicas are behind their leaders, so that any ``ouro status`` shows it.
 
-A node repeats its count while it isn't zero. It uses a call, because older releases take no further field of gossip.
+A node repeats its count while it isn't zero.
 """
 
 from __future__ import annotations
@@ -9,12 +9,11 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.node.member import Member
 from ourodb.replication.calls import Calls
 
 BEHIND: Final = "replicas_behind"
-"""The call that takes a node and its count. Releases before 0.5.0 refuse it."""
+"""The call that takes a node and its count."""
 
 
 class LagReports:
@@ -30,7 +29,7 @@ class LagReports:
     def publish(self, count: int) -> None:
         """Record this node's count, and send it to the live members."""
         node, me = self._node, self._node.peers.me
-        if (count or self.count_of(me)) and node.view.supports(features.NAMED_CALLS):
+        if count or self.count_of(me):
             node.ports.arm()
             for id in node.view.members:
                 if id != me and node.peers.up.get(id):

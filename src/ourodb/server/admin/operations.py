@@ -9,14 +9,12 @@ from collections.abc import Mapping
 from dataclasses import asdict
 from typing import Any, Final
 
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.commands import ChangeAccess, Heal, PauseHealing, Rebalance
 from ourodb.cluster.metadata.departure import replacements_in_the_way
 from ourodb.cluster.metadata.healing import PAUSED, Prospect, plan
 from ourodb.cluster.metadata.move_rules import pending_for
 from ourodb.cluster.metadata.operations import Operation
 from ourodb.cluster.metadata.ranges import evenly_led
-from ourodb.cluster.metadata.upgrade import how_to_upgrade
 from ourodb.cluster.topology.rebalancing import evened, unevenness
 from ourodb.cql.auth.changes import AccessChange, AlterRole, CreateRole
 from ourodb.cql.auth.model import Role
@@ -135,8 +133,6 @@ def add_user(node: Member, asked: bodies.User, done: OnAnswer) -> None:
     name, password = asked.name, asked.password
     if not name or not password:
         raise InvalidRequest('a user has a "name" and a "password"')
-    if former := node.members_without(features.ROLES):
-        raise InvalidRequest(f"some nodes run a version of OuroDB without users; {how_to_upgrade(former)}")
 
     def hashed(kept: str) -> None:
         is_new = name not in node.view.access.roles
@@ -257,7 +253,7 @@ def _under_way(operation: Operation, move: Mapping[str, Any], now_ms: int) -> di
     # The slowest node decides.
     shares = [one["bytes_left"] / one["bytes"] for one in copying if one["bytes_left"] and one["bytes"]]
     if not shares and ranges_done:
-        # Nodes of older releases count only ranges.
+        # No node has told the bytes that it has left.
         shares = [(ranges - ranges_done) / ranges_done]
     left_s = seconds * max(shares) if seconds and is_copying and shares else None
     return {

@@ -12,7 +12,6 @@ from typing import Any, Final
 
 from ourodb.base.ports import NodeId
 from ourodb.base.time_slices import SlicedWork
-from ourodb.cluster.gossip import features
 from ourodb.cluster.gossip.state import UNEQUAL
 from ourodb.cluster.metadata.commands import LeadRange, SplitRange
 from ourodb.cluster.metadata.ranges import can_hand_on, lingering, move_of_copy
@@ -58,7 +57,7 @@ def ranges_report(node: Member, asked: bodies.Ranges, done: OnAnswer) -> None:
     ranges.sort(key=lambda one: (one.keyspace, one.start))
     me = node.peers.me
     others = sorted({holder for one in ranges for holder in one.holders} - {me})
-    if not asked.sizes and view.supports(features.LEADERS):
+    if not asked.sizes:
         others = sorted(view.members.keys() - {me})
     are_measured = asked.sizes and number is None
 

@@ -7,9 +7,7 @@ from __future__ import annotations
 from typing import Any
 
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.gossip.state import COMPARED, REPAIR, NodeState
-from ourodb.cluster.metadata.upgrade import how_to_upgrade
 from ourodb.cql.schema.tombstone_gc import is_compared
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
@@ -33,10 +31,6 @@ def repair(node: Member, asked: bodies.Scope) -> dict[str, Any]:
         raise no_table(name, table, keyspace.tables if keyspace else ())
     if keyspace is not None and not is_compared(keyspace):
         raise InvalidRequest(f"keyspace {name} has one replica of its rows: there is nothing to compare")
-    if former := node.members_without(features.REPAIR):
-        raise InvalidRequest(
-            f"some nodes run a version that can't compare replicas; {how_to_upgrade(former)}"
-        )
     node.repairs.want(name, table)
     return repairs_report(node)
 

@@ -11,7 +11,6 @@ from typing import Any, Final
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
@@ -35,19 +34,12 @@ from ourodb.server.net.admin import answered
 ACTIVITY: Final = "postgres_activity"
 """The call that returns a node's ``rates``, ``cpu``, ``slow`` statements, and hot ``tables`` and ``rows``.
 
-It also has the spaces whose keys are ``rising``. 0.3.0 refuses it, and 0.4.0 has neither these nor ``cpu``.
+It also has the spaces whose keys are ``rising``.
 """
 COMPILING: Final = "compiling_advice"
-"""The call that returns a node's ``CompilingAdvice``. 0.4.0 refuses it."""
+"""The call that returns a node's ``CompilingAdvice``."""
 
 Report = dict[str, Any]
-
-_REBUILD_NEEDS: Final = {
-    "GIN": features.POSTGRES_FORMAT_2,
-    "BRIN": features.MORE_INDEX_KINDS,
-    "vector": features.MORE_INDEX_KINDS,
-}
-"""From which level on a rebuild gives these kinds of index their newest format. An earlier one would be wasted."""
 
 
 class Reports:
@@ -104,36 +96,20 @@ class Reports:
     async def old_tables(self) -> Report:
         """PostgreSQL's indexes and large objects that would gain by a newer format. ``/status`` waits for no range.
 
-        No table needs a conversion, since its rows take the newest format as they are written. Older commands still
-        read ``tables`` and ``statement``.
+        No table needs a conversion, since its rows take the newest format as they are written.
         """
         problem = None
         if POSTGRES_KEYSPACE in self._node.view.schema.keyspaces:
             problem = await self._names.refresh(limits.POSTGRES_PAGE_SECONDS_MAX)
-        old: Report = {"tables": [], "indexes": [], "unordered": []}
-        view = self._node.view
+        old: Report = {"indexes": [], "unordered": []}
         for one in sorted(self._names.by_space().values(), key=lambda one: (*one[:2], one.table)):
             names = {"database": one.database, "schema": one.schema, "name": one.name}
             if one.unused:
-                awaits_upgrade = not view.supports(
-                    _REBUILD_NEEDS.get(one.unused.kind, features.POSTGRES_FORMAT_4)
-                )
-                old["indexes"].append({**names, **one.unused._asdict(), "awaits_upgrade": awaits_upgrade})
+                old["indexes"].append({**names, **one.unused._asdict()})
             elif one.ordering_statement:
-                awaits_upgrade = not view.supports(features.POSTGRES_FORMAT_4)
-                remedy = {"statement": one.ordering_statement, "awaits_upgrade": awaits_upgrade}
-                old["unordered"].append({**names, **remedy})
-        objects_await_upgrade = not view.supports(features.POSTGRES_FORMAT_4)
-        return {
-            **old,
-            "large_objects": [
-                {"database": name, "awaits_upgrade": objects_await_upgrade}
-                for name in self._names.with_old_objects
-            ],
-            "statement": "VACUUM FULL",
-            "awaits_upgrade": not view.supports(features.POSTGRES_FORMAT_2),
-            "problem": problem,
-        }
+                old["unordered"].append({**names, "statement": one.ordering_statement})
+        large_objects = [{"database": name} for name in self._names.with_old_objects]
+        return {**old, "large_objects": large_objects, "problem": problem}
 
     async def ranges(self, asked: bodies.Ranges) -> Report:
         report: Report = await answered(ranges_report, self._node, asked)
@@ -197,7 +173,7 @@ class Reports:
         return await self._ask_all(list(self._node.view.members), ACTIVITY)
 
     async def _ask_all(self, ids: list[NodeId], call: str) -> dict[NodeId, Report]:
-        """Return the answers of the nodes that are up and know the call."""
+        """Return the answers of the nodes that are up."""
         node = self._node
         up = [id for id in ids if node.peers.up.get(id)]
         node.ports.arm()

@@ -112,7 +112,6 @@ class RestoreRoutes:
 
     async def seen(self, asked: RestoreEnd) -> Reply:
         last = self._node.view.restores.last
-        # Older nodes don't know the command, and there are none once a restore has ended.
         if last is not None:
             await answered(self._node.metadata.submit_member, RestoreSeen(asked.restore))
         return {}

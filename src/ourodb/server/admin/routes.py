@@ -112,7 +112,6 @@ def route_table(
         Route("GET", "/backup/file", SUPERUSER, RunFile, backups.file, Kind.FILE),
         Route("POST", "/backup/current", SUPERUSER, Run, backups.current),
         Route("POST", "/backup/lineage", SUPERUSER, None, backups.lineage),
-        Route("POST", "/backup/encryption", SUPERUSER, None, backups.encryption),
         Route("POST", "/backup/end", SUPERUSER, RunEnd, backups.end),
         Route("POST", "/backup/schedule", SUPERUSER, Wanted, backups.set_schedule),
         Route("POST", "/backup/alive", SUPERUSER, Run, backups.heartbeat),

@@ -22,9 +22,9 @@ from ourodb.replication.calls import Calls
 from ourodb.server.net.admin import answered
 
 SESSIONS: Final = "postgres_sessions"
-"""The call that returns a ``SessionList``, or None while the server is making it. 0.4.0 refuses it."""
+"""The call that returns a ``SessionList``, or None while the server is making it."""
 STATEMENTS: Final = "postgres_statements"
-"""The call that returns a list of ``StatementTotal``. 0.4.0 refuses it."""
+"""The call that returns a list of ``StatementTotal``."""
 POLL_S: Final = 0.05
 
 

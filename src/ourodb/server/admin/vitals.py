@@ -1,8 +1,7 @@
 """Gossips a node's version, free disk space, memory use, whether it is compiled, and the bytes left of its move.
 
-The daemon measures them and calls ``tell``, so a simulated node reports nothing, like a node of an older release. Every
-change spreads to every node, so a size is updated only when it has changed by a fraction of itself and by several
-megabytes: an idle ring gossips none.
+The daemon measures them and calls ``tell``, so a simulated node reports nothing. Every change spreads to every node, so
+a size is updated only when it has changed by a fraction of itself and by several megabytes: an idle ring gossips none.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Tells all nodes the warnings that only this one can know, so that any ``ouro status`` shows them.
 
 A node sends its list when it changes, and repeats it while it isn't empty, for the members that were away. So a healthy
-cluster sends nothing. It uses a call, because older releases take no further field of gossip.
+cluster sends nothing.
 """
 
 from __future__ import annotations
@@ -11,12 +11,11 @@ from typing import Any, Final
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId, Timer
-from ourodb.cluster.gossip import features
 from ourodb.node.member import Member
 from ourodb.replication.calls import Calls
 
 WARNINGS: Final = "warnings"
-"""The call that takes a node and its ``Warnings``. Releases before 0.6.0 refuse it."""
+"""The call that takes a node and its ``Warnings``."""
 NODES_NAMED_MAX: Final = 8
 
 Warnings = list[tuple[str, str]]
@@ -59,8 +58,7 @@ class WarningReports:
         self._timer = node.ports.scheduler.after(limits.WARNINGS_LOOK_MS, self._look)
         warnings, (before, _) = self._own(), self._reports.get(me, ([], 0))
         self._on_report((me, warnings))
-        is_due = warnings != before or (warnings and now_ms >= self._repeat_ms)
-        if is_due and node.view.supports(features.NAMED_CALLS):
+        if warnings != before or (warnings and now_ms >= self._repeat_ms):
             self._repeat_ms = now_ms + limits.WARNINGS_REPEAT_MS
             node.ports.arm()
             for id in node.view.members:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.ranges import crowded_ranges
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.failure_domains import failure_domains
@@ -24,8 +23,6 @@ def warnings_of_zones(view: ClusterView) -> tuple[list[str], str]:
             f"{zone} holds the majority of the voters: without that zone the schema couldn't change, and no"
             " PostgreSQL could start"
         )
-    if crowded and not view.supports(features.ZONE_PLACEMENT):
-        return found, "Replicas spread over the zones once the upgrade is finished; see `ouro upgrade`."
     return found, (
         "The cluster spreads them by itself while the other zones have enough live nodes: start or add nodes there."
         " A replica that you have moved by hand goes back with `ouro move`."

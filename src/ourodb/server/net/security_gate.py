@@ -1,7 +1,4 @@
-"""Keeps a member from serving clients if most other members demand more of their clients (``cql.auth.demands``).
-
-Members of this version gossip their demands. One of an older version is probed with a client's connection.
-"""
+"""Keeps a member from serving clients if most other members demand more of their clients (``cql.auth.demands``)."""
 
 from __future__ import annotations
 
@@ -10,32 +7,24 @@ from typing import Final
 
 import structlog
 
-from ourodb.base.trust import Trust
-from ourodb.client.connection import Client, ClientError, LoginWanted
-from ourodb.cql.auth.demands import NOTHING, PASSWORD, demands, is_as_before, lacking, refusal, waived
+from ourodb.cql.auth.demands import demands, is_as_before, lacking, refusal, waived
 from ourodb.errors import ConfigurationProblem
 from ourodb.node.member import Member
 
 log = structlog.get_logger()
 
-ANSWER_S: Final = 2.0
-"""How long a member of an older version may take to answer."""
 AGAIN_S: Final = 0.5
 
 
-async def wait_until_allowed(node: Member, trust: Trust) -> None:
+async def wait_until_allowed(node: Member) -> None:
     """Wait until this node may serve clients.
 
-    Args:
-        trust: for connections to other nodes.
     Raises:
         ConfigurationProblem: it must not serve with its current settings.
     """
     is_told = False
     while True:
-        answers = await asyncio.gather(
-            *(_asked(node, other, text, trust) for other, text in node.others_ask().items())
-        )
+        answers = node.others_ask().values()
         meant = waived(node.config)
         lacked = [name for name in lacking(demands(node.config), answers) if name not in meant]
         if lacked:
@@ -53,21 +42,3 @@ async def wait_until_allowed(node: Member, trust: Trust) -> None:
                 " others don't either, or with --auth password"
             )
         await asyncio.sleep(AGAIN_S)
-
-
-async def _asked(node: Member, other: int, text: str, trust: Trust) -> str:
-    """Return what another node demands of its clients; empty if that is unknown."""
-    if text or node.config.auth != "off":
-        return text
-    address = next(member.native for id, member in node.view.members.items() if id == other)
-    return await asyncio.to_thread(_tried, address, trust)
-
-
-def _tried(address: tuple[str, int], trust: Trust) -> str:
-    try:
-        Client(address, timeout_s=ANSWER_S, trust=trust).close()
-    except LoginWanted:
-        return PASSWORD
-    except ClientError:
-        return ""
-    return NOTHING

@@ -1,10 +1,7 @@
 """Decides when a joining node gives up because seeds refuse it, and which error the operator sees.
 
 Usually the first refusal is final: a wrong secret or cluster name is wrong for every seed. The node keeps trying when
-its address belongs to a member and
-
-- the member is considered up: if it has just died here, the seeds will notice within seconds;
-- the seed runs version 0.1, which never reassigns a dead member's address: another seed may be newer.
+its address belongs to a member that is considered up: if that has just died here, the seeds will notice within seconds.
 
 It also retries when TLS fails: only one seed's certificate may have expired, and a stopping seed hangs up just as a
 refusing one does. A handshake that times out or breaks off is no refusal, and neither is one with this node itself.
@@ -19,12 +16,12 @@ from typing import Final
 
 from ourodb.base.ports import Address
 from ourodb.cluster.peer.faults import NoTls, PeerFault, Refused, RemoteFault
-from ourodb.errors import AddressOfDeadMember, ConfigurationProblem, OuroError
+from ourodb.errors import ConfigurationProblem, OuroError
 from ourodb.replication.peer_admission import ADDRESS_TAKEN
 
-TAKEN: Final = re.compile(ADDRESS_TAKEN.format(r"(\S+)", r"(\d+)", "(.+)"))
+TAKEN: Final = re.compile(ADDRESS_TAKEN.format(r"(\S+)", r"(\d+)", "is up"))
 TIMEOUT_S: Final = 15.0
-"""How long the node waits for the member to be found dead, or for a newer seed to respond."""
+"""How long the node waits for the member to be found dead."""
 TLS_TRIES: Final = 3
 """TLS handshakes that must fail with each seed before the node gives up."""
 
@@ -39,7 +36,6 @@ class TurnedAway:
     def __init__(self, seeds: Sequence[Address]) -> None:
         self.seeds = seeds
         self._since_s: float | None = None
-        self._older: dict[Address, None] = {}
         self._without_tls: Counter[Address] = Counter()
 
     def judge(self, seed: Address, fault: PeerFault, now_s: float) -> OuroError | None:
@@ -57,23 +53,11 @@ class TurnedAway:
         taken = TAKEN.search(str(fault)) if isinstance(fault, Refused) else None
         if taken is None:
             return ConfigurationProblem(f"can't join through {seed[0]}:{seed[1]}: {fault}")
-        address, node, why = taken[1], int(taken[2]), taken[3]
         if self._since_s is None:
             self._since_s = now_s
-        is_over = now_s - self._since_s >= TIMEOUT_S
-        if why == "is up":
-            if not is_over:
-                return None
-            return ConfigurationProblem(
-                f"{address} is the address of node {node}, which is up: only a node that is gone for good can be"
-                " replaced"
-            )
-        self._older[seed] = None
-        if not is_over and any(other not in self._older for other in self.seeds):
+        if now_s - self._since_s < TIMEOUT_S:
             return None
-        return AddressOfDeadMember(
-            f"{address} is the address of node {node}, and the nodes that were asked run an older version of OuroDB,"
-            " which gives it to no other node, even if that node is gone for good",
-            node,
-            knows_no_return=True,
+        return ConfigurationProblem(
+            f"{taken[1]} is the address of node {taken[2]}, which is up: only a node that is gone for good can be"
+            " replaced"
         )

@@ -104,7 +104,7 @@ def _made(definition: dict[str, Any]) -> Compiled | Folded | str:
         return f"{type(error).__name__}: {error}"[:TEXT_MAX]
 
 
-def _results(question: bytes, seconds: float, keepalives: Connection | None) -> list[Any]:
+def _results(question: bytes, seconds: float, keepalives: Connection) -> list[Any]:
     """Run all calls of a request, and return their outcomes in order."""
     definitions, calls = msgspec.msgpack.decode(question)
     made = [_made(definition) for definition in definitions]
@@ -112,7 +112,7 @@ def _results(question: bytes, seconds: float, keepalives: Connection | None) -> 
     size = 0
     said = time.monotonic()
     for number, rows in calls:
-        if keepalives is not None and time.monotonic() - said > KEEPALIVE_S:
+        if time.monotonic() - said > KEEPALIVE_S:
             keepalives.send_bytes(b"")
             said = time.monotonic()
         value, failure = _compute(made[number], rows, seconds)
@@ -126,7 +126,7 @@ def _results(question: bytes, seconds: float, keepalives: Connection | None) -> 
     return results
 
 
-def main(*, sends_keepalives: bool = True) -> None:
+def main() -> None:
     connection, seconds, memory_mb = parent_connection(), float(sys.argv[2]), int(sys.argv[3])
     signal.signal(signal.SIGALRM, _alarm)
     for name in PRELOADED:
@@ -140,5 +140,5 @@ def main(*, sends_keepalives: bool = True) -> None:
     connection.send_bytes(b"")
     with suppress(EOFError, OSError):
         while True:
-            results = _results(connection.recv_bytes(), seconds, connection if sends_keepalives else None)
+            results = _results(connection.recv_bytes(), seconds, connection)
             connection.send_bytes(msgspec.msgpack.encode(results))

@@ -10,8 +10,8 @@ count as large if these average more than 512 bytes. A page of a scan ends after
 conditions; rows that a clustering condition or an index rules out don't count. With fewer than ten columns it ends
 after 50,000 cells, unless it meets a tombstone. The limit on tombstones applies to each page.
 
-The nodes send their pages as columns, which the engine joins and converts in bulk. Older nodes send rows, and so do
-nodes that aren't compiled, except in small pages; the engine then makes the columns.
+The nodes send their pages as columns, which the engine joins and converts in bulk. Nodes that aren't compiled
+send rows, except in small pages; the engine then makes the columns.
 
 If a query names a table several times, one scan serves them all, unless the rows are large or the scan outgrows a
 quarter of ``--joins-mb``. The nodes then apply only the comparisons that all have in common. A scan by a key or an

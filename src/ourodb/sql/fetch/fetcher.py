@@ -498,8 +498,8 @@ class Fetcher:
             # The engine closes the connections of a statement that has failed.
             if client is self.client or self.client.socket.fileno() < 0:
                 raise
-            # This node can go on where the other was. An older release sends no columns, may lack the query's
-            # functions, and meets more tombstones, since its filtered pages are longer.
+            # This node can go on where the other was, which may have stopped, be behind in the schema, or have a
+            # damaged file.
             client.close()
             with closing(self._connections.own(self._question.role)) as own:
                 yield from own.scan(text, parameters)

@@ -22,7 +22,6 @@ from tests.replication.ring.paxos.test_paxos import (
 )
 
 from ourodb.base import limits
-from ourodb.cluster.gossip.features import RELEASE_4
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import CasWriteUnknown
@@ -89,13 +88,6 @@ def test_a_long_sweep_is_resumed(monkeypatch: pytest.MonkeyPatch, is_truncated: 
         ring.done(0, "TRUNCATE ks.t")
     age(ring, 0, [0])
     assert stored(ring, 0, b"paxos") == stored(ring, 0, b"paxos-bound/") == (0 if is_truncated else 1)
-
-
-def test_nothing_goes_while_the_upgrade_is_held() -> None:
-    ring = new_ring(1, holds_upgrade=True, held_level=RELEASE_4)
-    ring.done(0, put(7))
-    age(ring, 2 * DUE_S, [0])
-    assert stored(ring, 0) == stored(ring, 0, b"paxos") == 1
 
 
 def test_one_clock_that_leaps_purges_nothing() -> None:

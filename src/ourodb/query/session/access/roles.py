@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.commands import ChangeAccess
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.metadata.submissions import Applied
@@ -33,7 +32,6 @@ from ourodb.errors import CqlSyntaxError, InvalidRequest, NotSupported, OuroErro
 from ourodb.query.session.access.logins import Logins
 from ourodb.query.session.access.users import AnonymousUser, User
 from ourodb.query.session.answer import Answer
-from ourodb.query.session.changes import needs_upgrade
 from ourodb.replication.replica.writes import as_request_error
 
 ROLE_STATEMENTS: Final = (
@@ -71,7 +69,6 @@ class RoleStatements:
         self,
         metadata: Metadata,
         logins: Logins,
-        members_without: Callable[[int], list[str]],
         *,
         are_open: bool,
     ) -> None:
@@ -79,7 +76,6 @@ class RoleStatements:
         are_open: clients that haven't logged in may run them, too.
         """
         self._are_open = are_open
-        self.members_without = members_without
         self._metadata = metadata
         self.logins = logins
 
@@ -123,10 +119,6 @@ class RoleStatements:
                 _answer(answer, *self._list(user, statement), version)
 
     def _submit(self, change: AccessChange, answer: Answer) -> None:
-        former = self.members_without(features.ROLES)
-        if former:
-            raise needs_upgrade("Roles", former)
-
         def done(outcome: Applied | OuroError) -> None:
             if isinstance(outcome, OuroError):
                 answer.error(as_request_error(outcome))

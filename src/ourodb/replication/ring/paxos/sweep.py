@@ -31,7 +31,6 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
-from ourodb.cluster.gossip import features
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import OuroError, RequestError
 from ourodb.replication.replica.reads import SlicesCommand
@@ -67,9 +66,6 @@ class PaxosSweep:
 
     def running(self) -> Iterator[Pause]:
         """Sweep the tables that are due; yield PAUSE after each slice. The next call resumes a long sweep."""
-        if not self._context.peers.supports(features.PAXOS_LOW_BOUNDS):
-            # An older node would neither copy a low bound nor doubt a history.
-            return
         if next(self._running, None) is None:
             self._running = self._sweeping_tables()
         else:

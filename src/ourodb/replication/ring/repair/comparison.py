@@ -28,8 +28,8 @@ all replicas. Only deletions of partitions and ranges are sent earlier, so that 
 
 *A tombstone that waits for repair reaches every replica, however old it is.* The digest covers all that arrived since
 the last comparison, because no replica has purged those. Looking for deleted rows alone wouldn't do: a read repair can
-copy one to a replica that has already answered. Nodes below ``RELEASE_4`` lead comparisons without this rule; for the
-tombstones before those, and in tables that purge without repair, the rounds alone find the deleted rows.
+copy one to a replica that has already answered. Releases before 0.3.0 compared without this rule; for the
+tombstones before that, and in tables that purge without repair, the rounds alone find the deleted rows.
 
 Records are sent as stored. As in read repair, tombstones keep the time of their first arrival
 (``storage.read.canonical_form``), so all replicas purge them together.

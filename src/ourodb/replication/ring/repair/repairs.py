@@ -20,7 +20,6 @@ import structlog
 from ourodb.base import limits
 from ourodb.base.ports import NodeId, Timer
 from ourodb.base.time_slices import SlicedWork
-from ourodb.cluster.gossip import features
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.state import COMPARED, MISSED, REPAIR
 from ourodb.cluster.metadata.view import ClusterView
@@ -82,7 +81,6 @@ class Repairs:
         compared_s: the time as of which all ranges of this node have been compared; 0: some never were.
         waits: why nothing is being compared; empty if nothing prevents it.
         obstacle: a problem that blocks some ranges until an operator fixes it.
-        members_without: returns the members that are too old to compare.
     """
 
     def __init__(
@@ -90,7 +88,6 @@ class Repairs:
         bulk: BulkContext,
         view: Callable[[], ClusterView],
         missed: Missed,
-        members_without: Callable[[int], list[str]],
         every_s: int,
     ) -> None:
         """
@@ -103,7 +100,6 @@ class Repairs:
         self.missed = missed
         self.compared_s = 0
         self.waits = self.obstacle = ""
-        self.members_without = members_without
         self._comparing = Comparisons(bulk, self.answers, self.tally)
         self._view = view
         self._bulk = bulk
@@ -223,7 +219,7 @@ class Repairs:
         """Visit each share that this node leads, and compare those that are due."""
         self._is_called = False
         view = self._view()
-        self.waits = self._reason_to_wait(view)
+        self.waits = "rows change hands" if view.move is not None or view.wishes else ""
         yield from self._counting(view)
         if self.waits:
             return
@@ -249,12 +245,6 @@ class Repairs:
             yield from group.joining()
         self.obstacle = obstacle
         yield from self._counting(view)
-
-    def _reason_to_wait(self, view: ClusterView) -> str:
-        if view.move is not None or view.wishes:
-            return "rows change hands"
-        former = self.members_without(features.REPAIR)
-        return f"some nodes run a version that can't compare copies: {', '.join(former)}" if former else ""
 
     def _compared(self, share: Share, view: ClusterView, *, is_urgent: bool) -> SlicedWork[str]:
         """Compare the parts of a share that are due; return the obstacle if one needs an operator."""

@@ -20,7 +20,6 @@ import structlog
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.base.ports import Store, value_of
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.moves import LEAVE, Stage
 from ourodb.cluster.topology.placement import Placement
@@ -101,11 +100,7 @@ class Cleanup:
             self._last = view
             self._is_due = view.move.stage is Stage.SWITCHED and not self._is_copied(view)
             if view.move.kind == LEAVE and view.move.tokens.get(self._peers.me) == ():
-                # Members of an older release take nothing from a node that has left.
-                is_copied = self._is_copied(view) or (
-                    not view.supports(features.HANDOVERS) and view.move.stage is Stage.SWITCHED
-                )
-                self.is_let_go = is_copied and is_settled(self._store, view.moved)
+                self.is_let_go = self._is_copied(view) and is_settled(self._store, view.moved)
             return
         if before is not None and before.moved != view.moved and self._has_lived_by(view):
             self._mark(LIVED_BY, view.moved)

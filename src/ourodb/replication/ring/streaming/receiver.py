@@ -34,7 +34,6 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.moves import Move, MovedRange, Stage, sources_in
@@ -308,12 +307,7 @@ class StreamReceiver:
         if session is None:
             return
         put_off = []
-        most = (
-            limits.STREAMS_AT_ONCE_MAX
-            if self._peers.supports(features.STREAM_WINDOWS)
-            else limits.STREAMS_OF_RELEASE_3_MAX
-        )
-        while session.waiting and len(session.running) < most:
+        while session.waiting and len(session.running) < limits.STREAMS_AT_ONCE_MAX:
             task = session.waiting.pop(0)
             sources = self._sources(session, task)
             if sources is None:

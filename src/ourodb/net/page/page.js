@@ -1,1 +1,0 @@
-../../server/net/page/page.js
