@@ -22,8 +22,6 @@ x-node: &node
     OURO_AUTH: password
     OURO_SECRET: ${OURO_SECRET:?put it into ouro.env}
     OURO_POSTGRES: "5432"
-    # It counts only for a new cluster. An image of 0.4.0 refuses it, so delete it before a rollback.
-    OURO_POSTGRES_SERVERS: all
     OURO_POSTGRES_PASSWORD: ${OURO_POSTGRES_PASSWORD:?put it into ouro.env}
 
 services:

@@ -103,9 +103,6 @@ spec:
               valueFrom: {secretKeyRef: {name: ouro, key: secret}}
             - name: OURO_POSTGRES
               value: "5432"
-            # It counts only for a new cluster. An image of 0.4.0 refuses it, so delete it before a rollback.
-            - name: OURO_POSTGRES_SERVERS
-              value: all
             - name: OURO_POSTGRES_PASSWORD
               valueFrom: {secretKeyRef: {name: ouro, key: postgres-password}}
           # Further variables, such as those for TLS and for backups to s3://.

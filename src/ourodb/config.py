@@ -31,8 +31,13 @@ OTHERS_VARIABLES = (
 )
 """Environment variables with our prefix that aren't node options."""
 SMALL_VARIABLE = "OURODB_SMALL"
-"""Unless empty, a node's default sizes don't grow with the machine. Older releases refuse unknown ``OURO_`` names."""
+"""Unless empty, a node's default sizes don't grow with the machine."""
 CONFIG_FILE_BYTES_MAX = 1 << 20
+NO_SINGLE_SERVER = (
+    "every node with --postgres runs a server. To send all clients to one, name it first in the URL, without"
+    " load_balance_hosts"
+)
+"""The answer to any request for a cluster with one PostgreSQL server."""
 DEFAULT_PEER_PORT = 7000
 DEFAULT_POSTGRES_PORT = 5432
 HOST_NAME = re.compile(r"[^\s:/?#@*\[\]]+")
@@ -239,17 +244,11 @@ class Config:
     )
     postgres: int = _option(
         0,
-        "Serve PostgreSQL on this port, or on 5432 if given without a value; 0 for off. See also"
-        " --postgres-servers.",
+        "Serve PostgreSQL on this port, or on 5432 if given without a value; 0 for off.",
         most=65535,
         alone=str(DEFAULT_POSTGRES_PORT),
     )
-    postgres_servers: str = _option(
-        "",
-        "Run PostgreSQL on all nodes, or on one with failover, which is the default. Implies --postgres."
-        " Applies only when the cluster first starts PostgreSQL; later, use ouro servers.",
-        choices=("one", "all"),
-    )
+    postgres_servers: str = _option("", "The same as --postgres: every node runs a server.", choices=("all",))
     postgres_password: str = _option(
         "",
         "Password of the role postgres; @FILE reads it from a file. With it, every role needs a password."
@@ -529,6 +528,8 @@ def _checked(name: str, value: object, source: str) -> object:
         return value
     if not isinstance(value, str):
         raise ConfigurationProblem(f"{source}: expected a string, got {value!r}")
+    if (name, value) == ("postgres_servers", "one"):
+        raise ConfigurationProblem(f"{source}: {NO_SINGLE_SERVER}; drop this option")
     choices = option.metadata["choices"]
     if choices and value not in choices:
         raise ConfigurationProblem(f"{source}: '{value}' is none of {', '.join(choices)}")

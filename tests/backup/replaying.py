@@ -16,7 +16,6 @@ from ourodb.backup.standby.replayer import Progress, Replayer, Request
 from ourodb.backup.targets.target import Target
 from ourodb.base.ports import MICROS
 from ourodb.client.key_client import Answer, GatewayError, KeyClient
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata import evolution
 from ourodb.cluster.metadata.commands import PauseHealing
 from ourodb.cluster.metadata.standby_state import Standby
@@ -70,9 +69,8 @@ class Following(Serving):
         self.reports: list[Progress] = []
         self.on_request: Callable[[Client, int, list[bytes | None]], None] = lambda *request: None
         self._monkeypatch = monkeypatch
-        self.until(lambda: self.node(0).view.supports(features.CHANGE_LOG))
         self.become(self.standby)
-        self.let_all_serve(*range(nodes))
+        self.serve_on(*range(nodes))
         self.replayer = self.new_replayer()
 
     def become(self, standby: Standby | None) -> None:

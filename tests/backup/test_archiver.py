@@ -101,7 +101,7 @@ def test_a_successor_goes_on_after_the_last_segment_in_the_target(tmp_path: Path
     gateway = Gateway()
     write(job(tmp_path, gateway), gateway, 2)
     gateway.now_us += 100 * MICROS
-    write(job(tmp_path, gateway, checked_us=SINCE_US + 10 * MICROS, all_serve=True), gateway, 1)
+    write(job(tmp_path, gateway, checked_us=SINCE_US + 10 * MICROS), gateway, 1)
     assert spans(tmp_path) == [(0, 10), (10, 20), (20, 130)]
     target = Target(str(tmp_path))
     head = segments.head_of(target, [*segments.listed(target, TIMELINE)][-1])

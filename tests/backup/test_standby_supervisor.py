@@ -53,8 +53,7 @@ class Following(Serving):
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         super().__init__()
-        self.until(lambda: self.node(0).view.supports(features.CHANGE_LOG))
-        self.let_all_serve(0, 1)
+        self.serve_on(0, 1)
         self.jobs: list[Replayer] = []
         self._monkeypatch = monkeypatch
         for index in range(3):
@@ -179,7 +178,6 @@ def test_a_fenced_primary_leaves_its_target_alone(monkeypatch: pytest.MonkeyPatc
 
 def test_only_a_restore_of_postgres_changes_what_the_cluster_is() -> None:
     ring = Serving()
-    ring.until(lambda: ring.node(0).view.supports(features.CHANGE_LOG))
     fenced = replace(
         carry_out(ring.node(0).view, SCHEDULE)[0], standby=Standby(1, TARGET, "", 1, is_fenced=True)
     )
@@ -198,6 +196,8 @@ def test_only_a_restore_of_postgres_changes_what_the_cluster_is() -> None:
     )
     forced = {number: one.left_to(one.nodes[0], view.epoch) for number, one in view.ranges.items()}
     assert standby_rules.has_lost_changes(replace(view, ranges=forced))
+    # The log of 0.6.0 could choose one server.
+    view = replace(view, feature_level=features.RELEASE_7)
     with pytest.raises(InvalidRequest, match="all nodes of a standby cluster"):
         carry_out(view, ChooseServers(False))
     primary = replace(view, standby=None)

@@ -19,7 +19,6 @@ from ourodb.backup.log.timelines import timeline_of
 from ourodb.backup.taking.cut import upheaval
 from ourodb.backup.taking.schedule import BackupSchedule, Wanted
 from ourodb.base import limits
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.backups import paused
 from ourodb.cluster.metadata.commands import EndBackup, LogArchived, ScheduleBackups
 from ourodb.cluster.metadata.evolution import carry_out
@@ -51,7 +50,6 @@ class Logged(Seated):
 
     def __init__(self) -> None:
         super().__init__()
-        self.until(lambda: self.node(0).view.supports(features.CHANGE_LOG))
         self.archivers: list[Job] = []
         self.runners: list[Job] = []
         for index in range(3):
@@ -152,9 +150,7 @@ def test_what_is_refused() -> None:
             BackupSchedule(ring.node(0), Job).set(Wanted(60, TARGET, is_continuous=True, **options), print)
         return str(caught.value)
 
-    assert "needs this version of OuroDB on all nodes" in refusal(Seated(holds_upgrade=True))
     ring = Seated(1)
-    ring.until(lambda: ring.node(0).view.supports(features.CHANGE_LOG))
     assert "--without leaves it out" in refusal(ring, without=(POSTGRES_KEYSPACE,))
     ring.node(0).config = replace(ring.node(0).config, durability="periodic")
     assert "--durability group" in refusal(ring)

@@ -7,15 +7,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from pathlib import Path
 
 import psycopg2
 import pytest
 from tests.cli import ouro
-from tests.harness import conda, released
-from tests.harness.keyspaces import LEADERS, keyspace_cql
+from tests.harness import conda
 from tests.harness.nodes import NodeProcess, probe
-from tests.harness.ring import Ring, connect, eventually, new_keyspace
+from tests.harness.ring import Ring, eventually
 
 pytestmark = pytest.mark.slow
 
@@ -34,7 +32,6 @@ def test_servers_through_restarts(make_ring: Callable[..., Ring]) -> None:
     serving = {"OURO_POSTGRES": "5432", "OURO_POSTGRES_BIN": str(conda.programs("postgresql"))}
     ring = make_ring(environment=lambda number: serving if number == 1 else {}).start()
     first, second, third = ring.nodes
-    first.admin("servers", {"all_serve": True})
     eventually(lambda: not check(second, "--wait"), "all ranges have three replicas", 180)
     eventually(lambda: not probe(first.host), "it is ready", 180)
     assert check(first, "--wait") == {"postgres"}
@@ -54,37 +51,3 @@ def test_servers_through_restarts(make_ring: Callable[..., Ring]) -> None:
     psycopg2.connect(host=first.host, user="postgres").close()
     second.stop()
     eventually(lambda: "PostgreSQL doesn't serve on this node" in probe(first.host), "its server ends", 90)
-
-
-@pytest.mark.thorough
-@pytest.mark.parametrize(
-    "commit",
-    [
-        released.RELEASE_5,
-        released.RELEASE_6,
-        *(
-            pytest.param(one, marks=pytest.mark.soak)
-            for one in (released.RELEASE_2, released.RELEASE_3, released.RELEASE_4)
-        ),
-    ],
-)
-def test_nodes_of_older_releases_are_judged_too(
-    commit: str, make_ring: Callable[..., Ring], tmp_path: Path
-) -> None:
-    old = {"PYTHONPATH": str(released.sources(tmp_path, commit))}
-    ring = make_ring(environment=lambda number: {} if number == 2 else old).start()
-    first, second, third = ring.nodes
-    assert ("cores" in first.admin("status")) == (commit == released.RELEASE_6)
-    session = connect(ring.nodes)
-    new_keyspace(session)
-    session.execute(keyspace_cql("led", 3, LEADERS))
-    session.cluster.shutdown()
-    assert check(first, "--wait") == check(second, "--wait") == set()
-    second.stop()
-    second.start()
-    eventually(lambda: not probe(second.host, path="/ready?strict"), "it catches up with older leaders", 60)
-    third.stop()
-    ring.wait_until_down(third)
-    assert check(first) == check(second) == {"ranges", "metadata", "ring"}
-    assert not check(first, third.host, "--wait")
-    assert ouro("ok-to-stop", "9", "--admin", first.host, cwd=tmp_path).returncode == 2

@@ -7,10 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from tests.harness.virtual_ring import Ring
 
 from ourodb.client.key_client import Answer
-from ourodb.cluster.gossip import features
-from ourodb.cluster.gossip.features import PREVIOUS
 from ourodb.cluster.metadata.commands import (
-    ChooseServers,
     LeadRange,
     LeaveSeat,
     PlaceRanges,
@@ -42,7 +39,7 @@ def cells_of(pairs: Mapping[bytes, bytes | None]) -> list[bytes | None]:
 
 
 class Seated(Ring):
-    """The ring. Nothing closes an earlier gateway when a node takes the seat, so that a test can go on asking it.
+    """A ring with one seat at a time. Nothing closes the gateway of an ended seat, so that a test can go on asking it.
 
     Attributes:
         gateway, seat_index: the latest gateway, and its machine.
@@ -55,19 +52,10 @@ class Seated(Ring):
         *,
         seed: int = 1,
         splits: Iterable[bytes] = (),
-        holds_upgrade: bool = False,
-        held_level: int = PREVIOUS,
         holds_clock_steps: bool = False,
     ) -> None:
-        super().__init__(
-            nodes,
-            seed=seed,
-            holds_upgrade=holds_upgrade,
-            held_level=held_level,
-            holds_clock_steps=holds_clock_steps,
-        )
+        super().__init__(nodes, seed=seed, holds_clock_steps=holds_clock_steps)
         self.ended: list[str] = []
-        self.until(lambda: all(self.node(index).peers.supports(features.POSTGRES) for index in range(nodes)))
         self.take_seat(0)
         for at in splits:
             self.split(at)
@@ -89,12 +77,23 @@ class Seated(Ring):
         self.until(lambda: outcomes)
         assert not isinstance(outcomes[0], Exception), outcomes
 
-    def take_seat(self, index: int, server: int = 0) -> None:
+    def take_seat(self, index: int) -> None:
+        """End the other machines' seats, and give this one a new seat."""
+        self.seat_index = index
+        self.end_seats(besides=self.id(index))
+        self.add_seat(index)
+
+    def end_seats(self, besides: int = 0) -> None:
+        for seat in list(self.node(self.seat_index).view.seats.values()):
+            if seat.node != besides:
+                self.submit(LeaveSeat(seat.number))
+
+    def add_seat(self, index: int, server: int = 0) -> None:
         self.seat_index, node, opened = index, self.node(index), []
         # Its candidate would leave a seat that it hasn't claimed.
         node.seat.stop()
         last = node.view.seat_for(self.id(index)).number
-        self.submit(TakeSeat(self.id(index), last, 0, node.ports.clock.wall_us(), server))
+        self.submit(TakeSeat(self.id(index), last, 0, node.ports.clock.wall_us(), server, all_serve=True))
         self.until(lambda: node.view.seat_for(self.id(index)).number > last)
         number = node.view.seat_for(self.id(index)).number
         self.gateway = SeatGateway(node.open_transactions, number, self.ended.append)
@@ -162,20 +161,20 @@ class Serving(Seated):
         gateways: the last one of each machine. It hears of the other seats for as long as its own stands.
     """
 
-    def __init__(self, nodes: int = 3) -> None:
+    def __init__(self, nodes: int = 3, *, seed: int = 1) -> None:
         self.gateways: dict[int, SeatGateway] = {}
-        super().__init__(nodes)
+        super().__init__(nodes, seed=seed)
 
-    def let_all_serve(self, *indexes: int) -> None:
-        """End the only seat, and give these machines seats in this order."""
-        self.submit(ChooseServers(True))
-        self.until(lambda: all(self.node(each.index).view.all_serve for each in self.machines))
+    def serve_on(self, *indexes: int) -> None:
+        """End all seats, and give these machines seats in this order."""
+        self.end_seats()
+        self.until(lambda: not any(self.node(each.index).view.seats for each in self.machines))
         for index in indexes:
-            self.take_seat(index)
+            self.add_seat(index)
         self.at(indexes[0])
 
-    def take_seat(self, index: int, server: int = 0) -> None:
-        super().take_seat(index, server)
+    def add_seat(self, index: int, server: int = 0) -> None:
+        super().add_seat(index, server)
         node, gateway = self.node(index), self.gateway
         self.gateways[index] = gateway
         node.seat.view_changed = lambda: node.view.seat_stands(gateway.seat) and gateway.view_changed()

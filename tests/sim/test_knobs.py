@@ -80,9 +80,7 @@ def test_a_large_run_gets_large_chunks_and_keeps_its_small_slices() -> None:
 
 
 def test_seeds_draw_every_knob_and_factor() -> None:
-    plans = [drawn(seed) for seed in range(200)] + [
-        drawn(seed, workloads=[name]) for name in ("open", "open-all") for seed in range(50)
-    ]
+    plans = [drawn(seed) for seed in range(200)] + [drawn(seed, workloads=["open"]) for seed in range(100)]
     settings = {setting for plan in plans for setting in plan.small_limits}
     assert settings == {(name, value) for name, values in KNOBS.items() for value in values}
     assert any(not plan.small_limits for plan in plans)

@@ -15,8 +15,7 @@ from statistics import mean
 import pytest
 
 from ourodb.base.ports import Link
-from ourodb.cluster.gossip.features import RELEASE_5
-from ourodb.cluster.metadata.commands import ChooseServers, PlaceRanges, SplitRange
+from ourodb.cluster.metadata.commands import PlaceRanges, SplitRange
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.kv.messages.protocol import NO_KEY_UPDATE
@@ -85,8 +84,6 @@ class Cluster:
         assert not isinstance(outcomes[0], Exception), outcomes
 
     def _seat_all(self) -> list[Connection]:
-        self._until(lambda: all(node.view.feature_level >= RELEASE_5 for node in self._nodes))
-        self._submit(ChooseServers(True))
         servers = Servers(self._world)
         servers.watch()
         self._until(lambda: len(servers.seated) == self._size)
@@ -109,8 +106,9 @@ class Cluster:
         self._until(lambda: all({*self._range(part).holders} == {*ids[part : part + 3]} for part in parts))
 
     def _begin(self, connection: Connection) -> Backend:
-        backend = Backend(connection, self._cache, next(self._numbers), self._world.chance)
-        backend.servers = self._peer_servers
+        backend = Backend(
+            connection, self._peer_servers, self._cache, next(self._numbers), self._world.chance
+        )
         return backend
 
     def _meet_leaders(self, connection: Connection) -> Script[None]:

@@ -8,7 +8,6 @@ import pytest
 from tests.harness.variants import sampled
 
 from ourodb.base import limits
-from ourodb.cluster.gossip.features import RELEASE_6
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.sim.__main__ import format_verdict, judged, main
 from ourodb.sim.checkers.servers import Numbers, ServerLog, check_catalog_log, check_numbers
@@ -20,7 +19,6 @@ from ourodb.sim.workloads.open_transactions import workload
 from ourodb.sim.workloads.open_transactions.applications import APPLICATIONS
 from ourodb.sim.workloads.open_transactions.operator import ACTS
 
-OPEN = ("open", "open-all")
 KEY = b"k"
 DONE, REFUSED, UNKNOWN = Outcome
 
@@ -55,13 +53,9 @@ def test_only_compatible_locks_may_overlap(modes: tuple[int, int], conflict: boo
     assert bool(check_transcripts(holders)) == conflict
 
 
-@pytest.mark.parametrize(("all_serve", "is_wrong"), [(False, False), (True, True)])
-def test_a_read_misses_a_later_seats_commit_only_if_that_has_succeeded_its_own(
-    all_serve: bool, is_wrong: bool
-) -> None:
-    writer = Transcript(1, 2, [], [], {KEY: b"v"}, DONE, 10, 20, 100, all_serve)
-    reader = Transcript(2, 1, [Look({KEY: None}, 15, 31, 100)], all_serve=all_serve)
-    assert bool(check_transcripts([writer, reader])) == is_wrong
+def test_a_read_must_not_miss_a_later_seats_commit() -> None:
+    writer = Transcript(1, 2, [], [], {KEY: b"v"}, DONE, 10, 20, 100)
+    assert check_transcripts([writer, Transcript(2, 1, [Look({KEY: None}, 15, 31, 100)])])
 
 
 @pytest.mark.parametrize(
@@ -87,15 +81,12 @@ def test_numbers_differ_and_rise(other: Numbers, problem: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", OPEN)
-def test_without_faults_nothing_is_aborted_and_a_run_repeats(
-    name: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_without_faults_nothing_is_aborted_and_a_run_repeats(monkeypatch: pytest.MonkeyPatch) -> None:
     setting = workload.Setting(
         tuple(APPLICATIONS), skews=3, acts=("split",), cache_parts_max=32, nests_one_in=3
     )
     monkeypatch.setattr(workload, "draw_setting", lambda chance: setting)
-    plan = Plan(1, name, consistency="global", seconds=1, quiet_seconds=0)
+    plan = Plan(1, "open", consistency="global", seconds=1, quiet_seconds=0)
     verdict = judged(plan)
     assert verdict.problems == []
     own_doing = ("cancelled", "after the snapshot", "isn't cleared")
@@ -104,9 +95,12 @@ def test_without_faults_nothing_is_aborted_and_a_run_repeats(
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("name", OPEN)
-@pytest.mark.parametrize("seed", sampled(range(1, 5), gate=[1, 2]))
-def test_seeds(seed: int, name: str) -> None:
+@pytest.mark.parametrize("seed", sampled(range(1, 9), gate=[1, 2]))
+def test_seeds(seed: int) -> None:
+    check_seed(seed, "open")
+
+
+def check_seed(seed: int, name: str) -> None:
     verdict = judged(drawn(seed, workloads=[name]))
     assert verdict.is_ok, "\n".join(format_verdict(verdict))
 
@@ -114,13 +108,12 @@ def test_seeds(seed: int, name: str) -> None:
 @pytest.mark.thorough
 @pytest.mark.parametrize("seed", sampled(range(1, 9), gate=[3]))
 def test_seeds_with_an_archiver(seed: int) -> None:
-    test_seeds(seed, "change-log")
+    check_seed(seed, "change-log")
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("name", OPEN)
 @pytest.mark.parametrize("seed", sampled(range(1, 11), gate=[1]))
-def test_seeds_with_full_lock_tables(seed: int, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_seeds_with_full_lock_tables(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     flushes, on_room_made = [], Transaction._on_room_made
     monkeypatch.setattr(Transaction, "_on_room_made", lambda *given: flushes.append(on_room_made(*given)))
     monkeypatch.setattr(limits, "ROW_LOCKS_BYTES_MAX", 2 * limits.ROW_LOCK_BYTES)
@@ -129,22 +122,21 @@ def test_seeds_with_full_lock_tables(seed: int, name: str, monkeypatch: pytest.M
         tuple(APPLICATIONS), splits=3, acts=ACTS, stalls_one_in=50, late_one_in=100, flushes_one_in=5
     )
     monkeypatch.setattr(workload, "draw_setting", lambda chance: setting)
-    verdict = judged(Plan(seed, name, consistency="global", seconds=3, quiet_seconds=0))
+    verdict = judged(Plan(seed, "open", consistency="global", seconds=3, quiet_seconds=0))
     assert verdict.is_ok, "\n".join(format_verdict(verdict))
     assert flushes
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("name", OPEN)
 @pytest.mark.parametrize(
     "seed", [5, 6, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(7, 40))]
 )
-def test_seeds_with_flushes(seed: int, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """In every third run, the cluster writes single intents until the upgrade is finished."""
+def test_seeds_with_flushes(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     draw = workload.draw_setting
-    changes = {"held_ms": 0 if seed % 3 else 2_000, "held_level": RELEASE_6, "flushes_one_in": 1 + seed % 2}
-    monkeypatch.setattr(workload, "draw_setting", lambda chance: replace(draw(chance), **changes))
-    test_seeds(seed, name)
+    monkeypatch.setattr(
+        workload, "draw_setting", lambda chance: replace(draw(chance), flushes_one_in=1 + seed % 2)
+    )
+    test_seeds(seed)
 
 
 @pytest.mark.thorough

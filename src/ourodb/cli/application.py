@@ -43,7 +43,7 @@ from ourodb.cli.removal import cancel, decommission, heal, remove
 from ourodb.cli.repair import repair, verify
 from ourodb.cli.restore.command import restore
 from ourodb.cli.ring import ring
-from ourodb.cli.servers import Choice, servers
+from ourodb.cli.servers import servers
 from ourodb.cli.snapshot import snapshot, snapshots
 from ourodb.cli.status import status
 from ourodb.cli.storage import storage
@@ -217,13 +217,13 @@ def up(
         int | None, typer.Option(help="Port for PostgreSQL clients; implies --postgres.", show_default="5432")
     ] = None,
     postgres_servers: Annotated[
-        Choice | None,
+        str | None,
         typer.Option(
-            help="Run PostgreSQL on one node or on all; implies --postgres. Applies only to PostgreSQL's"
-            " first start; later, use ouro servers.",
+            help="The same as --postgres: every node runs a server.",
+            metavar="all",
             envvar="OURO_POSTGRES_SERVERS",
             show_envvar=False,
-            show_default="one",
+            show_default=False,
         ),
     ] = None,
     tls: Annotated[

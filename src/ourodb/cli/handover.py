@@ -1,4 +1,4 @@
-"""``ouro handover``: moves PostgreSQL's server to another node, or restarts it."""
+"""``ouro handover``: restarts a node's PostgreSQL server."""
 
 from typing import Annotated
 
@@ -13,16 +13,14 @@ from ourodb.cli.servers import await_handover
 def handover(
     node: Annotated[
         str | None,
-        typer.Argument(
-            help="Number, address or name. A node that serves restarts its server.", show_default="any other"
-        ),
+        typer.Argument(help="Number, address or name.", show_default=False),
     ] = None,
     wait: Wait = True,
     admin: Admin = None,
     data: Data = None,
     as_json: AsJson = False,
 ) -> int:
-    """Restart a node's PostgreSQL server, or move the cluster's only server to another node.
+    """Restart a node's PostgreSQL server.
 
     Commits in progress complete first. Clients of that server have to reconnect.
     """

@@ -17,7 +17,6 @@ from ourodb.base.installer import how_to_install
 from ourodb.cli.console import Bar, console
 from ourodb.cli.output import agrees, say
 from ourodb.client.admin import AdminClient, AdminError, NoAnswerError
-from ourodb.cluster.gossip import features
 from ourodb.errors import ConfigurationProblem
 from ourodb.postgres.library import find_library
 from ourodb.postgres.programs import MAJOR, cache_folder, fetch_programs, find_programs
@@ -63,16 +62,6 @@ def build_extension(programs: Path) -> Path:
         return find_library(programs, show)
 
 
-def check_upgrade(client: AdminClient) -> None:
-    """Raises AdminError if a held upgrade keeps PostgreSQL from starting."""
-    upgrade = client.ask("/upgrade")
-    if upgrade["level"] < features.POSTGRES and upgrade["held_by"]:
-        raise AdminError(
-            "the upgrade is held, and PostgreSQL needs a finished one; run `ouro upgrade --finish`, after which no"
-            " node can be rolled back"
-        )
-
-
 def await_server(
     client: AdminClient, hosts: Collection[str] = (), seconds: float = START_SECONDS_MAX
 ) -> dict[str, Any]:
@@ -95,7 +84,6 @@ def await_server(
                     return report
                 if found and all(one["problem"] for one in found):
                     raise AdminError(found[0]["problem"])
-                check_upgrade(client)
             time.sleep(LOOK_EVERY_S)
     causes = [text for text in status.get("warnings", ()) if "PostgreSQL" in text]
     raise AdminError("; ".join([f"no server has taken logins for {seconds:.0f} s", *causes]))

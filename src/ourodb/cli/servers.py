@@ -1,9 +1,8 @@
-"""``ouro servers``: shows or chooses whether one node runs PostgreSQL, or all. Other commands wait for servers here."""
+"""``ouro servers``: shows or restarts the nodes' PostgreSQL servers. Other commands wait for servers here."""
 
 import sys
 import time
 from collections.abc import Mapping
-from enum import StrEnum
 from typing import Annotated, Any, Final
 
 import typer
@@ -14,27 +13,18 @@ from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.console import console
 from ourodb.cli.output import refuse, say, say_result
 from ourodb.client.admin import POLL_SECONDS, AdminClient
+from ourodb.config import NO_SINGLE_SERVER
 
 SECONDS_MAX: Final = 300
 GRACE_SECONDS: Final = 10
 """How long a command waits for a node that is down, or whose server has failed to start."""
 NOT_STARTED: Final = "no new server has started; ouro status says why"
-TAKEN_OVER: Final = "node {} has taken over instead of node {}; ouro status says why"
-
-
-class Choice(StrEnum):
-    ALL = "all"
-    ONE = "one"
 
 
 def servers(
     choice: Annotated[
-        Choice | None,
-        typer.Argument(
-            help="The new mode. Changing it closes all PostgreSQL connections.",
-            case_sensitive=False,
-            show_default="no change",
-        ),
+        str | None,
+        typer.Argument(metavar="[all]", help="Wait until all nodes serve.", show_default=False),
     ] = None,
     restart: Annotated[
         bool,
@@ -48,16 +38,20 @@ def servers(
     data: Data = None,
     as_json: AsJson = False,
 ) -> int:
-    """Show or restart the PostgreSQL servers, or choose whether all nodes run one."""
+    """Show or restart the PostgreSQL servers."""
+    if choice is not None and choice.lower() != "all":
+        return refuse(
+            f"ouro servers: {NO_SINGLE_SERVER if choice.lower() == 'one' else 'its only argument is all'}"
+        )
     if restart and (choice is not None or not wait):
-        return refuse("ouro servers: --restart goes without all, one and --no-wait")
+        return refuse("ouro servers: --restart goes without all and --no-wait")
     client = client_of(admin, data)
     if restart and (failure := _restart_in_turn(client)):
         return refuse(f"ouro servers: {failure}", 1)
     if choice is None:
         report = client.poll("/servers")
     else:
-        report = client.change("/servers", {"all_serve": choice is Choice.ALL})
+        report = client.change("/servers", {"all_serve": True})
         if wait and (report := await_servers(client))["missing"]:
             return refuse(f"ouro servers: {_format_report(report)}", 1)
     say_result(report, _format_report(report), as_json=as_json)
@@ -92,46 +86,20 @@ def await_servers(client: AdminClient) -> Any:
 
 
 def await_handover(client: AdminClient, answer: Mapping[str, Any]) -> str:
-    """Wait for the end of the handover that a node has begun with this answer. Return why it has failed, if it has."""
-    node = answer["node"]
-    if answer.get("all_serve") or not answer["server"]:
-        return _await_restart(client, answer["server"], node)
-    serving = _await_server(client, answer["server"], node)
-    if not serving:
-        return NOT_STARTED
-    return "" if serving == node else TAKEN_OVER.format(serving, node)
-
-
-def _await_restart(client: AdminClient, after: int, node: int) -> str:
-    """Wait until a node has a later server that takes logins. Return why it has none, if so."""
+    """Wait until the node that has given this answer has a later server that takes logins. Return why not, if not."""
+    after, node = answer["server"], answer["node"]
     began_s = time.monotonic()
     with console().status(f"PostgreSQL restarts on node {node}"):
         while (waited_s := time.monotonic() - began_s) < SECONDS_MAX:
             report = client.poll("/servers")
-            for one in report.get("servers", ()):
+            for one in report["servers"]:
                 if one["node"] == node:
                     return "" if one["server"] > after else NOT_STARTED
-            if report["serving"] and not report["all_serve"]:
-                return "" if node in report["serving"] else TAKEN_OVER.format(report["serving"][0], node)
             for one in report["missing"]:
                 if one["node"] == node and not one["is_starting"] and waited_s > GRACE_SECONDS:
                     return f"node {node} {one['cause']}"
             time.sleep(POLL_SECONDS)
     return NOT_STARTED
-
-
-def _await_server(client: AdminClient, after: int, successor: int) -> int:
-    """Return the node of a later server, once that takes logins; 0 if the old one stays, or none comes."""
-    until_s = time.monotonic() + SECONDS_MAX
-    with console().status("PostgreSQL ends its commits") as progress:
-        while time.monotonic() < until_s:
-            report = client.poll("/handover")
-            if report["serves"] and report["server"] >= after:
-                return int(report["node"]) if report["server"] > after else 0
-            if report["server"] > after:
-                progress.update(f"PostgreSQL starts on node {report['node'] or successor}")
-            time.sleep(POLL_SECONDS)
-    return 0
 
 
 def causes(report: Mapping[str, Any]) -> str:
@@ -140,5 +108,5 @@ def causes(report: Mapping[str, Any]) -> str:
 
 def _format_report(report: Mapping[str, Any]) -> str:
     nodes = ", ".join(f"node {node}" for node in report["serving"]) or "no node yet"
-    text = f"{'All nodes are' if report['all_serve'] else 'One node is'} to serve PostgreSQL. It serves on {nodes}"
+    text = f"All nodes are to serve PostgreSQL. It serves on {nodes}"
     return f"{text}; {causes(report)}" if report["missing"] else text

@@ -60,7 +60,7 @@ from ourodb.client.local.ring import (
     ring_that_listens,
     shown,
 )
-from ourodb.config import DEFAULT_POSTGRES_PORT, expanded
+from ourodb.config import DEFAULT_POSTGRES_PORT, NO_SINGLE_SERVER, expanded, load
 from ourodb.errors import ConfigurationProblem
 
 UP_SECONDS_MAX: Final = 120.0
@@ -239,7 +239,6 @@ def _to_restart(ring: LocalRing, asked: Asked) -> list[NodePlan]:
     pids = {node: pid for node in ring.nodes if (pid := ring.pid(node))}
     if not pids or not (asked.postgres or asked.postgres_port):
         return []
-    from ourodb.cli.postgres_setup import check_upgrade
 
     def refusal(how: str) -> LayoutError:
         stop = f"stop it first: ouro down{data_option(ring.folder)}"
@@ -257,8 +256,6 @@ def _to_restart(ring: LocalRing, asked: Asked) -> list[NodePlan]:
                 raise refusal("another version of OuroDB, which a restart would upgrade")
             if lost := lost_variables(variables_of(pids[node]), ring.plan.options):
                 raise refusal(f"with {', '.join(lost)}, which this shell lacks")
-        if found:
-            check_upgrade(_client(ring))
     except AdminError as error:
         raise LayoutError(str(error)) from error
     _check_postgres_port(ring, found)
@@ -369,14 +366,21 @@ def planned(folder: Path, asked: Asked) -> RingPlan:
 
 
 def _next_options(folder: Path, remembered: Sequence[str], asked: Asked) -> tuple[str, ...]:
+    if asked.postgres_servers:
+        try:
+            load({"postgres_servers": asked.postgres_servers}, {})
+        except ConfigurationProblem as error:
+            raise LayoutError(str(error)) from error
     if check_options(asked.options).tls_cert and has_own_tls(folder, remembered):
         # The ring's own authority hasn't signed that certificate.
         remembered = [option for option in remembered if option not in own_tls(folder)]
+    if "--postgres-servers=one" in remembered:
+        # Nodes refuse that option, and would leave the ring down.
+        say(f"The ring has run with --postgres-servers one, but {NO_SINGLE_SERVER}.", sys.stderr)
+        remembered = merged(remembered, ["--postgres-servers=all"])
     options = merged(remembered, asked.options, asked.forget)
     if asked.postgres_port or (asked.postgres and not config_of(options).postgres):
         options = merged(options, [f"--postgres={asked.postgres_port or DEFAULT_POSTGRES_PORT}"])
-    if asked.postgres_servers:
-        options = merged(options, [f"--postgres-servers={asked.postgres_servers}"])
     return with_own_tls(folder, options) if asked.tls else options
 
 
@@ -475,22 +479,18 @@ def _await_rest(ring: LocalRing) -> None:
 
 
 def _await_postgres(ring: LocalRing, started: set[str]) -> None:
-    """Wait until a server takes logins, and the URL has the nodes that were started.
-
-    With ``--postgres-servers all``, wait for every server, or say that the cluster keeps another choice.
+    """Wait until every server takes logins, and the URL has the nodes that were started.
 
     Raises:
-        UpError: none of them can start one, or it takes too long.
+        UpError: a node can't start one, or it takes too long.
     """
     from ourodb.cli.postgres_setup import await_server
     from ourodb.cli.servers import await_servers, causes
-    from ourodb.postgres.report import ignored_servers_notice
 
-    client, option = _client(ring), config_of(ring.plan.options).postgres_servers
+    client = _client(ring)
     try:
-        if notice := ignored_servers_notice(option, await_server(client, started)):
-            say(f"{notice}.", sys.stderr)
-        elif option == "all" and (report := await_servers(client))["missing"]:
+        await_server(client, started)
+        if (report := await_servers(client))["missing"]:
             raise UpError(
                 f"the nodes are up, but {causes(report)}; see ouro status{data_option(ring.folder)}"
             )

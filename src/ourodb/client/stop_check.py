@@ -1,8 +1,7 @@
 """Finds out what the cluster would lose if some of its nodes stopped now, for ``ouro ok-to-stop``.
 
-The check runs in the client, on reports that older releases give too, because the first step of an upgrade has only
-older nodes to ask. It compares two looks at the cluster: a replica counts if it has, at the second, what its leader had
-at the first. It reserves nothing, so two operators who ask at the same time may both get a yes.
+The check runs in the client. It compares two looks at the cluster: a replica counts if it has, at the second, what its
+leader had at the first. It reserves nothing, so two operators who ask at the same time may both get a yes.
 
 Source: Ceph, ``ceph osd ok-to-stop``.
 """
@@ -15,7 +14,6 @@ from typing import NamedTuple
 
 from ourodb.client.admin import Reply
 from ourodb.cql.schema.keyspaces import copies
-from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.consistency import quorum
 
 
@@ -47,8 +45,7 @@ def take_look(ask: Callable[[str, object], Reply]) -> Look:
     rings = [ask("/ring", {"keyspace": one["name"]}) for one in keyspaces if not one["has_leaders"]]
     ranges = ask("/ranges", {"sizes": False})
     status = ask("/status", None)
-    # That route came in the same release as this key.
-    return Look(status, ranges, rings, ask("/stopping", None)["nodes"] if "cores" in status else ())
+    return Look(status, ranges, rings, ask("/stopping", None)["nodes"])
 
 
 class StopCheck:
@@ -113,16 +110,11 @@ class StopCheck:
         if applied is None:
             yield Obstacle("ranges", f"has no leader: {range_['why_not_led']}")
             return
-        # An older node doesn't report the voters. They are the holders, except during a move.
-        voters = range_.get("voters") or ([] if target else holders)
-        if not voters:
-            yield Obstacle("ranges", "is moving")
-            return
+        voters = range_["voters"]
         in_sync = {
             one["node"]
             for one in range_["copies"]
-            if one.get("has_leader", not one.get("differed"))
-            and (one["applied"] or 0) >= (earlier_applied or applied)
+            if one["has_leader"] and (one["applied"] or 0) >= (earlier_applied or applied)
         }
         loss, behind = "would lose its majority", set(voters) - in_sync
         for found in self._check_quorum("ranges", loss, voters, quorum(len(voters)), behind):
@@ -185,13 +177,10 @@ class StopCheck:
         fit = {one["state"] for one in others if not one["problem"] and not self._fault_of(one["id"])}
         if "serving" in fit or self._running.isdisjoint(one["id"] for one in postgres["candidates"]):
             return
-        ranges = [one for one in self._second.ranges["ranges"] if one["keyspace"] == POSTGRES_KEYSPACE]
         if not others:
             yield Obstacle("postgres", "PostgreSQL would stop: no other node has --postgres", True)
-        elif postgres.get("all_serve"):
+        else:
             yield Obstacle("postgres", "PostgreSQL would stop: no other node serves it; see ouro servers")
-        elif "standby" not in fit or not all(one["leader"] for one in ranges):
-            yield Obstacle("postgres", "PostgreSQL would stop: no other node can take over; see ouro status")
 
 
 def _leader_applied(range_: Reply) -> int | None:

@@ -1,15 +1,12 @@
 """A stock PostgreSQL beside a node. It parses, plans and checks constraints, and its ``extension`` keeps all rows and
 the catalog in the cluster.
 
-Each node with ``--postgres`` finds PostgreSQL's ``programs`` and the extension's ``library``, and stands for the seat.
-On the node that gets it, the ``supervisor`` opens the ``gateway_socket``, and a ``watchdog`` process makes a data
+Each node with ``--postgres`` finds PostgreSQL's ``programs`` and the extension's ``library``, and stands for a seat.
+Once it has one, the ``supervisor`` opens the ``gateway_socket``, and a ``watchdog`` process makes a data
 ``folder`` from the store and starts the server, with our ``settings`` and under an ``account`` that isn't root.
 
 A server lasts as long as its seat. Whichever ends first ends the other, and the next server starts from an empty
-folder, on this node or another.
-
-The cluster's ``mode`` is either ``one_server`` or ``many_servers``, and a new server has the matching one of the two
-``starts``.
+folder (``starts``).
 
 Every member knows the servers' ``status``, and can ``report`` it, their ``activity`` and their ``relations``. A node
 without ``--postgres`` imports nothing that starts a server.

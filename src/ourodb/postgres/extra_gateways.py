@@ -1,4 +1,4 @@
-"""Lets all processes of a machine be gateways of its PostgreSQL server, while all nodes serve.
+"""Lets all processes of a machine be gateways of its PostgreSQL server.
 
 One gateway's loop feeds only a few cores of backends. So the server's node *invites* the other members of its machine
 that run no PostgreSQL. Each takes an extra seat, and listens in the server's folder. The invitation is repeated with
@@ -25,9 +25,8 @@ from ourodb.base.ports import NodeId
 from ourodb.node.member import Member
 from ourodb.postgres.account import Account
 from ourodb.postgres.gateway_socket import GatewaySocket, LoopPasses
-from ourodb.postgres.mode import mode_of
 from ourodb.postgres.run_folder import RunFolder
-from ourodb.postgres.successors import is_leaving
+from ourodb.postgres.status import candidates, is_leaving
 from ourodb.replication.calls import Calls
 from ourodb.replication.kv.gateway.gateway import SeatGateway
 
@@ -71,9 +70,18 @@ class Extras:
         if not self.folder:
             return
         invitation = Invitation(self._seat, self.folder, __version__, is_draining)
-        for id in mode_of(self._node).extra_gateway_nodes():
+        for id in self._nodes_to_invite():
             self._calls.ask(id, INVITE, invitation, bool, partial(self._on_invitation_reply, id))
             self._node.ports.arm()
+
+    def _nodes_to_invite(self) -> list[NodeId]:
+        """The other live members of this machine that run no PostgreSQL."""
+        node, me, members = self._node, self._node.peers.me, self._node.view.members
+        if me not in members:
+            return []
+        near = [id for id, member in members.items() if member.host == members[me].host and id != me]
+        with_server = {one.id for one in candidates(node)} if near else set()
+        return [id for id in near if id not in with_server and node.peers.up.get(id)]
 
     def _on_invitation_reply(self, id: NodeId, is_drained: object) -> None:
         self._is_drained[id] = is_drained is True

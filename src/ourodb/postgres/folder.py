@@ -22,11 +22,10 @@ from pathlib import Path
 from typing import Final
 
 from ourodb.client.key_client import KeyClient
-from ourodb.cluster.gossip import features
 from ourodb.errors import OuroError
 from ourodb.postgres import collations, xids
-from ourodb.postgres.starts import Start, StartOnStandby
-from ourodb.replication.kv.messages.protocol import LEVEL, NEW
+from ourodb.postgres.starts import Start
+from ourodb.replication.kv.messages.protocol import MOMENT, NEW
 from ourodb.storage.records.catalog_rows import (
     DATABASES_PREFIX,
     FIRST_USER_OID,
@@ -123,9 +122,9 @@ def prepare(
     options = settings(library, socket, seat) | {"track_counts": "off"}
     with closing(KeyClient(socket, seat)) as store:
         image = _image(store, programs, folder, options)
-        if not isinstance(start, StartOnStandby):
+        if not start.standby:
             _raise_format(store)
-        moment = start.catalog_moment(store)
+        moment = store.ask(MOMENT).moment
         databases = {
             oid: any(store.scan(SPACE.pack(oid, 0), SPACE.pack(oid, 1), moment))
             for oid in database_names(store, moment)
@@ -147,22 +146,22 @@ def prepare(
 
 def _set_counters(programs: Path, folder: Path, next_oid: int, first_xid: int) -> None:
     epoch, xid = divmod(first_xid, xids.EPOCH)
-    moved = [f"--next-transaction-id={xid}", f"--oldest-transaction-id={xid}"] if xid else []
+    moved = [f"--next-transaction-id={xid}", f"--oldest-transaction-id={xid}"]
     _run(programs / "pg_resetwal", f"--next-oid={next_oid}", f"--epoch={epoch}", *moved, folder)
-    if xid:
-        _run_alone(programs, folder, {}, xids.FREEZE.format(xid))
+    _run_alone(programs, folder, {}, xids.FREEZE.format(xid))
 
 
 def _raise_format(store: KeyClient) -> None:
-    """Give the data format 2 once all members have it, as ``extension/base/release.h`` does in a running server.
+    """Raise the data's format from 1 to 2, before a server stores what 0.3.0 would misread.
 
-    A server may then store what 0.3.0 would misread. 0.3.0 refuses that format, also in a backup.
+    0.3.0 refuses that format, also in a backup.
     """
     stored = json.loads(store.get(FORMAT_KEY) or "{}")
-    if stored and stored["format"] > FIRST_FORMAT:
-        return
-    if store.ask(LEVEL).moment >= features.POSTGRES_FORMAT_2 and stored:
-        store.commit({FORMAT_KEY: json.dumps(stored | {"format": RELEASE_5_FORMAT}).encode()})
+    if stored and stored["format"] == FIRST_FORMAT:
+        # All servers start at once, and another may have raised the format further since that read.
+        stored = json.loads(store.lock(FORMAT_KEY) or "{}")
+        raised = stored | {"format": max(stored["format"], RELEASE_5_FORMAT)}
+        store.commit({FORMAT_KEY: json.dumps(raised).encode()})
 
 
 def check_format(stored: Mapping[str, object], own: Mapping[str, object]) -> None:

@@ -17,7 +17,7 @@ from ourodb.postgres.account import Account
 from ourodb.postgres.password import set_password, warning_on_standby
 from ourodb.postgres.run_folder import RunFolder
 from ourodb.postgres.settings import PRELOADED, as_arguments
-from ourodb.postgres.starts import Start, StartAlone, StartOnStandby
+from ourodb.postgres.starts import Start
 from ourodb.postgres.stored_settings import apply_stored
 
 
@@ -33,7 +33,7 @@ class Launch(msgspec.Struct, frozen=True):
     settings: dict[str, str]
     password: str
     is_password_agreed: bool = False
-    start: Start = StartAlone()
+    start: Start = Start()
 
 
 def become_postmaster(launch: Launch) -> NoReturn:
@@ -50,7 +50,7 @@ def become_postmaster(launch: Launch) -> NoReturn:
     with closing(KeyClient(folder.socket, launch.seat)) as store:
         # Users may have renamed or dropped any database.
         database = next(iter(data_folder.database_names(store).values()))
-        if launch.password and isinstance(launch.start, StartOnStandby):
+        if launch.password and launch.start.standby:
             warning = warning_on_standby(store, launch.password)
         elif launch.password:
             # pg_stat_statements would keep the statement for the server, and so for pg_monitor.

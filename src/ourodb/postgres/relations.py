@@ -17,7 +17,6 @@ from typing import Any, Final, TypeVar
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
 from ourodb.node.member import Member
-from ourodb.postgres.mode import mode_of
 from ourodb.postgres.stored_names import (
     Relation,
     has_objects_in_catalog,
@@ -160,7 +159,8 @@ class Relations:
     def _ranges(self, on_takeover: Callable[[], None]) -> SeatRanges:
         context = self._node.open_transactions
         clock = SeatClock(context.clock.wall_us, context.client.range_store.timestamp_us)
-        seat = mode_of(self._node).reading_seat()
+        # Any number that was given may be that of a seat that has ended, which ranges refuse. So take the next.
+        seat = self._node.view.seat.number + 1
         return SeatRanges(context.client, context.read_server, seat, clock, lambda _: on_takeover())
 
     def _begin(self) -> asyncio.Event:

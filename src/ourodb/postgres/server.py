@@ -22,7 +22,7 @@ from ourodb.postgres.extra_gateways import Extras
 from ourodb.postgres.gateway_socket import GatewaySocket
 from ourodb.postgres.installation import Installation, Pems
 from ourodb.postgres.run_folder import RunFolder
-from ourodb.postgres.starts import Start, StartAlone, StartAmongServers, StartOnStandby
+from ourodb.postgres.starts import Start
 
 log = structlog.get_logger()
 
@@ -115,7 +115,7 @@ class Server:
             has_commits = gateway.has_commits or self._extras.may_commit
             # In the last pause the backends pass their outcomes on.
             await asyncio.sleep(POLL_S)
-            is_notifying = gateway.servers is not None and gateway.servers.notifications.has_commits
+            is_notifying = gateway.servers.notifications.has_commits
             if not (has_commits or is_notifying) or loop.time() > until_s or is_range_away():
                 break
         if self._on_called_off is not None and is_range_away() and not self.is_ended:
@@ -132,13 +132,12 @@ class Server:
 
     async def _finish_notifications(self) -> None:
         """Send the shutdown notice, without which the other servers would disconnect their listeners."""
-        servers = self.socket.gateway.servers
-        if servers is not None:
-            servers.notifications.finish()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(limits.POSTGRES_FAREWELL_SECONDS):
-                    while not servers.notifications.has_finished:  # noqa: ASYNC110
-                        await asyncio.sleep(POLL_S)
+        notifications = self.socket.gateway.servers.notifications
+        notifications.finish()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(limits.POSTGRES_FAREWELL_SECONDS):
+                while not notifications.has_finished:  # noqa: ASYNC110
+                    await asyncio.sleep(POLL_S)
 
     def _order(self, order: bytes) -> None:
         if self._orders is not None and not self._orders.is_closing():
@@ -168,9 +167,7 @@ class Server:
             os.close(own_log)
 
     def _start(self) -> Start:
-        if self._standby is not None:
-            return StartOnStandby(self._standby.id, self._standby.after_us)
-        return StartAlone() if self.socket.gateway.servers is None else StartAmongServers()
+        return Start() if self._standby is None else Start(self._standby.id, self._standby.after_us)
 
     async def _run_watchdog(self, folder: RunFolder, on_ready: Callable[[], None]) -> None:
         launch = self._installation.prepare(

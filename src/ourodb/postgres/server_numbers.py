@@ -1,4 +1,4 @@
-"""Gives each of many servers a small number, which makes its process ids unique in the cluster (``process_ids.h``).
+"""Gives each server a small number, which makes its process ids unique in the cluster (``process_ids.h``).
 
 A process id has room for nine more bits. The numbers of seats and of nodes outgrow that, so the store keeps which seat
 has which server number. A server that restarts gets another number, so the ids of its former sessions name nobody.

@@ -1,6 +1,6 @@
-"""What a new server takes from the store before it makes its data folder: alone, or beside servers that run on.
+"""What a new server takes from the store before it makes its data folder.
 
-The node chooses one of the two, and sends it to the watchdog in the ``Launch``.
+Other servers may change the catalogs meanwhile. So it copies all as of one moment, and then follows their log.
 """
 
 from __future__ import annotations
@@ -10,53 +10,31 @@ import msgspec
 from ourodb.client.key_client import KeyClient
 from ourodb.postgres import xids
 from ourodb.postgres.server_numbers import take_server_number
-from ourodb.replication.kv.messages.protocol import HEAD_KEY, MOMENT, NEW
+from ourodb.replication.kv.messages.protocol import HEAD_KEY
 
 
-class StartAlone(msgspec.Struct, frozen=True, tag=True):
-    """No other server can change the catalogs while this one copies them, so each read may take a new moment."""
+class Start(msgspec.Struct, frozen=True):
+    """How a server starts. The node sends it to the watchdog in the ``Launch``.
 
-    def catalog_moment(self, store: KeyClient) -> int:
-        return NEW
+    Attributes:
+        standby, restored_us: in a standby cluster, the ``id`` and ``after_us`` of its ``Standby``; else 0. Such a
+            server stores nothing but its number.
+    """
 
-    def settings(self, store: KeyClient, seat: int, moment: int) -> dict[str, str]:
-        return {}
-
-    def first_xid(self, store: KeyClient, seat: int) -> int:
-        return xids.take_block_alone(store, seat)
-
-
-class StartAmongServers(msgspec.Struct, frozen=True, tag=True):
-    """Other servers may change the catalogs. So this one copies all as of one moment, and then follows their log."""
-
-    def catalog_moment(self, store: KeyClient) -> int:
-        return store.ask(MOMENT).moment
+    standby: int = 0
+    restored_us: int = 0
 
     def settings(self, store: KeyClient, seat: int, moment: int) -> dict[str, str]:
+        """Take a server number, and return the settings of a server that has copied the catalogs as of ``moment``."""
         entry = int.from_bytes(store.get(HEAD_KEY, moment) or b"")
-        return {
-            "ourodb.all_serve": "on",
+        own = {
             "ourodb.server_number": str(take_server_number(store, seat)),
             "ourodb.catalog_moment": str(moment),
             "ourodb.catalog_entry": str(entry),
         }
+        if self.standby:
+            own |= {"ourodb.standby": str(self.standby), "ourodb.restored_moment": str(self.restored_us)}
+        return own
 
     def first_xid(self, store: KeyClient, seat: int) -> int:
-        return xids.take_block_among_servers(store, seat)
-
-
-class StartOnStandby(StartAmongServers, frozen=True, tag=True):
-    """The cluster is a standby, so the server stores nothing but its number. The fields are those of ``Standby``."""
-
-    id: int
-    after_us: int
-
-    def settings(self, store: KeyClient, seat: int, moment: int) -> dict[str, str]:
-        own = {"ourodb.standby": str(self.id), "ourodb.restored_moment": str(self.after_us)}
-        return super().settings(store, seat, moment) | own
-
-    def first_xid(self, store: KeyClient, seat: int) -> int:
-        return xids.first_on_standby(store)
-
-
-Start = StartAlone | StartAmongServers | StartOnStandby
+        return xids.first_on_standby(store) if self.standby else xids.take_block(store, seat)

@@ -1,6 +1,6 @@
 """The state of each node's PostgreSQL server, as all members know it.
 
-Each node with ``--postgres`` is a *candidate* for the seat, and gossips one line about itself. So every node can tell
+Each node with ``--postgres`` is a *candidate* for a seat, and gossips one line about itself. So every node can tell
 the URL, also one that runs no PostgreSQL.
 """
 
@@ -12,9 +12,19 @@ from typing import Final, NamedTuple
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.state import POSTGRES, POSTGRES_TROUBLES
+from ourodb.cluster.topology.moves import LEAVE
 from ourodb.node.member import Member
 
-STANDBY: Final = "standby"
+HAND_OVER: Final = "postgres_hand_over"
+"""The call that restarts a node's server, and returns the number of the seat that ends.
+
+A node without a server ends its pause after a failed start instead, and the number is 0.
+"""
+STATE: Final = "postgres_state"
+"""The call that takes a seat's number, and returns the state of its server, sooner than gossip does."""
+
+WAITING: Final = "waiting"
+"""The node has no seat at present."""
 STARTING: Final = "starting"
 SERVING: Final = "serving"
 STOPPING: Final = "stopping"
@@ -28,7 +38,6 @@ class Candidate(NamedTuple):
     Attributes:
         problem: why its last start has failed.
         crashes: how often its servers have crashed lately.
-        gave_up: why it has lately handed the server over by itself.
     """
 
     id: NodeId
@@ -36,7 +45,6 @@ class Candidate(NamedTuple):
     state: str
     problem: str
     crashes: int
-    gave_up: str
 
 
 @dataclass(slots=True)
@@ -63,8 +71,8 @@ def announce(node: Member, address: str, state: str, problem: str = "") -> None:
     node.gossip.update(**{POSTGRES: f"{address} {state} {problem}"[: limits.GOSSIP_TEXT_LENGTH_MAX]})
 
 
-def announce_troubles(node: Member, crashes: int, gave_up: str) -> None:
-    node.gossip.update(**{POSTGRES_TROUBLES: f"{crashes} {gave_up}"})
+def announce_crashes(node: Member, crashes: int) -> None:
+    node.gossip.update(**{POSTGRES_TROUBLES: str(crashes)})
 
 
 def candidates(node: Member) -> list[Candidate]:
@@ -73,10 +81,13 @@ def candidates(node: Member) -> list[Candidate]:
         if line := gossiped.text(POSTGRES):
             address, _, rest = line.partition(" ")
             state, _, problem = rest.partition(" ")
-            crashes, _, gave_up = gossiped.text(POSTGRES_TROUBLES).partition(" ")
-            found.append(
-                Candidate(
-                    id, address, state if node.peers.up.get(id) else DOWN, problem, int(crashes or 0), gave_up
-                )
-            )
+            crashes = int(gossiped.text(POSTGRES_TROUBLES) or 0)
+            found.append(Candidate(id, address, state if node.peers.up.get(id) else DOWN, problem, crashes))
     return found
+
+
+def is_leaving(node: Member, id: NodeId) -> bool:
+    """Whether a member leaves the cluster, or waits for its turn to. It then runs no server."""
+    view = node.view
+    is_queued = any(wish.node == id and wish.kind == LEAVE for wish in view.wishes)
+    return is_queued or (view.move is not None and id in view.move.departing)

@@ -1,17 +1,17 @@
-"""Stands for the seat, and runs one PostgreSQL server for each seat that this node gets.
+"""Stands for a seat, and runs one PostgreSQL server for each seat that this node gets.
 
 A server that ends by itself ends its seat, and the node takes the next. If it never served, the node says why, and
-leaves the seat to the others for a while.
+pauses before it tries again.
 
-Every planned end is a *handover*: the server stops cleanly (``Server.stop``), and then the seat goes to a successor.
-An operator may ask for one. The node begins one when it stops or leaves, and for its ``troubles`` if a fit successor is
-there.
+Every planned end is a *handover*: the server stops cleanly (``Server.stop``), and its clients go to the other servers.
+An operator may ask for one, to restart the server. The node begins one when it stops or leaves.
 """
 
 from __future__ import annotations
 
 import asyncio
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -23,32 +23,30 @@ from ourodb.backup.log.claim_check import fence_if_claimed
 from ourodb.backup.log.supervisor import Gateway
 from ourodb.base import limits
 from ourodb.base.addresses import POSTGRES_URL_LINE, format_address
-from ourodb.base.ports import NodeId
-from ourodb.cluster.topology.placement import NOBODY
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
 from ourodb.postgres.extra_gateways import RESTART, Extras
 from ourodb.postgres.gateway_socket import GatewaySocket, LoopPasses
 from ourodb.postgres.installation import Installation
-from ourodb.postgres.mode import mode_of, propose_first_mode
 from ourodb.postgres.option_warnings import announce_options, passwords_agree
-from ourodb.postgres.report import NOT_DURABLE, ignored_servers_notice, postgres_report
+from ourodb.postgres.report import NOT_DURABLE, postgres_report
 from ourodb.postgres.run_folder import explained
 from ourodb.postgres.server import Server
 from ourodb.postgres.snapshot_holder import SafePointAnnouncer
 from ourodb.postgres.status import (
     FAILED,
+    HAND_OVER,
     SERVING,
-    STANDBY,
     STARTING,
+    STATE,
     STOPPING,
+    WAITING,
     LocalServer,
     announce,
-    announce_troubles,
+    announce_crashes,
+    is_leaving,
 )
-from ourodb.postgres.successors import HAND_OVER, STATE, checked_successor
-from ourodb.postgres.troubles import Troubles
 from ourodb.replication.calls import Calls
 from ourodb.replication.kv.gateway.gateway import SeatGateway
 from ourodb.replication.kv.gateway.servers.lock_proxies import LOST
@@ -89,15 +87,14 @@ class Supervisor:
         self._stopped = asyncio.Event()
         self._retry = asyncio.Event()
         """Ends the pause after a failed start."""
-        self._printed_url = self._logged_notice = ""
+        self._printed_url = ""
         self._served_ms: int | None = None
         """When this node last knew of a server that took logins."""
-        self._state = STANDBY
+        self._state = WAITING
         self._fingerprint = installation.password_fingerprint(node.view.cluster_id.bytes)
-        self._troubles = Troubles()
+        self._crashes_ms: list[int] = []
         self._safe_point = SafePointAnnouncer(node, activity.sessions)
-        propose_first_mode(node, config.postgres_servers)
-        calls.serve(HAND_OVER, int, self._on_request)
+        calls.serve(HAND_OVER, type(None), self._on_request)
         calls.serve(RESTART, int, self._restart)
         calls.serve(STATE, int, self._state_of)
 
@@ -110,7 +107,7 @@ class Supervisor:
             log.warning(warning)
         if self._installation.config.durability == "periodic":
             log.warning(NOT_DURABLE)
-        self._announce(FAILED if self._problem else STANDBY)
+        self._announce(FAILED if self._problem else WAITING)
         self._running = asyncio.create_task(self._run())
         self._watch()
         return self._running
@@ -120,14 +117,14 @@ class Supervisor:
         await asyncio.wait([self._running])
 
     def retire(self) -> None:
-        """Hand over to whichever node comes first, and stand no more."""
+        """Stop the server cleanly, and stand no more."""
         self._stopped.set()
         self._retry.set()
         self._seated.set()
         if self._server is None:
             self._withdraw()
         else:
-            self._hand_over(NOBODY, "its node stops")
+            self._hand_over("its node stops")
 
     def local(self) -> LocalServer:
         server = self._server
@@ -161,7 +158,7 @@ class Supervisor:
             if self._node.seat.ending in CRASHES and server.pid and not server.is_stopping:
                 self._note_crash(server, CRASHES[self._node.seat.ending])
             server.end()
-            self._announce(FAILED if self._problem else STANDBY)
+            self._announce(FAILED if self._problem else WAITING)
 
     def _on_ready(self, server: Server) -> None:
         if server is self._server and not server.is_stopping:
@@ -185,15 +182,15 @@ class Supervisor:
 
     def _stand(self) -> None:
         if not self._stopped.is_set():
-            self._node.seat.stand(self._on_seated, self._on_unseated, self._defers)
+            self._node.seat.stand(self._on_seated, self._on_unseated, self._is_leaving)
             self._passes.arm()
 
     def _withdraw(self) -> None:
         self._node.seat.withdraw()
         self._passes.arm()
 
-    def _defers(self) -> bool:
-        return mode_of(self._node).defers(self._troubles, has_seen_server=bool(self._printed_url))
+    def _is_leaving(self) -> bool:
+        return is_leaving(self._node, self._node.peers.me)
 
     async def _run(self) -> None:
         self._stand()
@@ -233,76 +230,56 @@ class Supervisor:
             await asyncio.wait_for(self._retry.wait(), pause_s)
         self._stand()
 
-    def _hand_over(self, successor: NodeId, reason: str) -> None:
-        """Stop the server cleanly. Without a successor, the handover can't be called off."""
-        seat = self._node.seat
+    def _hand_over(self, reason: str, on_called_off: Callable[[], None] | None = None) -> None:
+        """Stop the server cleanly. With ``on_called_off``, it goes on instead if no next server could start."""
         if self._server is not None:
-            log.info("PostgreSQL is handed over", to=successor or None, reason=reason)
-            seat.successor = successor
-            self._server.stop(lambda: seat.obstacle_to_next, self._on_called_off if successor else None)
+            log.info("PostgreSQL is handed over", reason=reason)
+            self._server.stop(lambda: self._node.seat.obstacle_to_next, on_called_off)
             self._announce(STOPPING)
 
     def _on_called_off(self) -> None:
         log.warning("PostgreSQL stays on this node", reason=self._node.seat.obstacle_to_next)
-        self._node.seat.successor = NOBODY
         self._announce(SERVING)
 
-    def _on_request(self, wanted: int) -> tuple[NodeId, int]:
-        successor = checked_successor(self._node, NodeId(wanted))
-        if self._server is None and wanted == self._node.peers.me:
+    def _on_request(self, _: None) -> int:
+        if obstacle := self._node.seat.obstacle_to_next:
+            raise InvalidRequest(f"PostgreSQL stays where it is, since no new server could start: {obstacle}")
+        server = self._server
+        if server is None:
             self._retry.set()
-            self._announce(STANDBY)
-            return self._node.peers.me, 0
-        if self._server is None or self._server.is_stopping:
-            raise InvalidRequest("PostgreSQL is changing its node already, or restarting; see ouro status")
-        self._hand_over(successor, "an operator has asked for it")
-        return successor, self._server.seat
+            self._announce(WAITING)
+            return 0
+        if server.is_stopping:
+            raise InvalidRequest("PostgreSQL is stopping or restarting on this node already; see ouro status")
+        self._hand_over("an operator has asked for it", self._on_called_off)
+        return server.seat
 
     def _restart(self, seat: int) -> None:
         if self._state_of(seat) in (STARTING, SERVING):
-            self._hand_over(NOBODY, "the node of one of its extra gateways stops or leaves")
+            self._hand_over("the node of one of its extra gateways stops or leaves")
 
     def _state_of(self, seat: int) -> str:
-        return self._state if self._server is not None and self._server.seat == seat else STANDBY
+        return self._state if self._server is not None and self._server.seat == seat else WAITING
 
     def _note_crash(self, server: Server, reason: str) -> None:
-        now_ms = self._node.peers.now_ms()
-        self._troubles.note_crash(now_ms)
         log.warning("PostgreSQL has ended, and starts anew", seat=server.seat, reason=reason)
-        if self._troubles.keeps_crashing(now_ms) and (successor := mode_of(self._node).fit_successor()):
-            self._give_up(successor, "its server kept crashing")
-        self._announce_troubles()
+        self._crashes_ms.append(self._node.peers.now_ms())
+        self._announce_crashes()
 
-    def _give_up(self, successor: NodeId, reason: str) -> None:
-        log.warning("this node gives PostgreSQL up", to=successor, reason=reason)
-        self._troubles.give_up(self._node.peers.now_ms(), reason)
-        self._node.seat.successor = successor
-
-    def _announce_troubles(self) -> None:
-        now_ms = self._node.peers.now_ms()
-        announce_troubles(self._node, self._troubles.crashes(now_ms), self._troubles.given_up_for(now_ms))
+    def _announce_crashes(self) -> None:
+        since_ms = self._node.peers.now_ms() - limits.POSTGRES_CRASH_MS
+        self._crashes_ms = [at_ms for at_ms in self._crashes_ms if at_ms > since_ms]
+        announce_crashes(self._node, len(self._crashes_ms))
 
     def _watch(self) -> None:
         if self._stopped.is_set():
             return
         asyncio.get_running_loop().call_later(limits.POSTGRES_BEAT_SECONDS, self._watch)
-        node, me, now_ms = self._node, self._node.peers.me, self._node.peers.now_ms()
-        self._troubles.note_speed(now_ms, is_slow=me in node.peers.slow)
-        if self._state in (STARTING, SERVING) and (handover := mode_of(node).due_handover(self._troubles)):
-            if handover.gives_up_for:
-                self._give_up(handover.successor, handover.gives_up_for)
-            self._hand_over(handover.successor, handover.reason)
-        self._announce_troubles()
+        if self._state in (STARTING, SERVING) and self._is_leaving():
+            self._hand_over("its node leaves the cluster")
+        self._announce_crashes()
         self._safe_point.tick(has_server=self._server is not None)
         self._print_url()
-        self._log_ignored_option()
-
-    def _log_ignored_option(self) -> None:
-        report = postgres_report(self._node)["postgres"]
-        notice = ignored_servers_notice(self._installation.config.postgres_servers, report)
-        if notice and self._node.view.seat.number and notice != self._logged_notice:
-            self._logged_notice = notice
-            log.warning(notice)
 
     def _print_url(self) -> None:
         """Print the URL once a server takes logins, and again when its hosts change."""

@@ -1,9 +1,9 @@
 """Transaction ids, which rows keep as their ``xmin``: the store hands them out in blocks, so no two servers share one.
 
-A server takes a block at its start, and another before it commits an id beyond it (``xids.c``). As in
-PostgreSQL, the 32 bits of ``xmin`` wrap around, and the 64 bits of ``pg_current_xact_id()`` only rise.
+A server takes a block at its start (``xids.c``). As in PostgreSQL, the 32 bits of ``xmin`` wrap around, and the 64
+bits of ``pg_current_xact_id()`` only rise.
 
-While all nodes serve, a transaction that asks for its id gets a global one from a stored counter (``global_xids.c``).
+A transaction that asks for its id gets a global one from a stored counter (``global_xids.c``).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ EPOCH: Final = 1 << 32
 EPOCHS_PER_SEAT: Final = 64
 """A restore takes the ceiling back, but not the seats' numbers. The gap lets servers start in any order."""
 APART: Final = 67 * BLOCK
-"""Many servers count on without further blocks, so each begins this far after the one before."""
+"""Servers count on without further blocks, so each begins this far after the one before."""
 AFTER_FORMAT_1: Final = 1 << 30
 """The servers of 0.3.0 store no ceiling, and each counts from the image's id."""
 
@@ -34,19 +34,8 @@ UPDATE pg_database SET datfrozenxid = '{0}'
 """All rows of the image are frozen. Its old marks would seem to be in the future, or call for a vacuum."""
 
 
-def take_block_alone(store: KeyClient, seat: int) -> int:
-    """Return the first id of the only server. Only the first server's begins an epoch: it goes on from the image's."""
-    counter, epoch, xid = _lock_ids(store)
-    if counter is not None:
-        xid = _pass_global_ids(counter, xid)
-    if epoch and not xid:
-        xid = BLOCK
-    # The next global id must follow this server's ids, so the counter has to begin anew.
-    return _commit_block(store, seat, epoch, xid, drops_counter=counter is not None)
-
-
-def take_block_among_servers(store: KeyClient, seat: int) -> int:
-    """Return the first id of one of many servers."""
+def take_block(store: KeyClient, seat: int) -> int:
+    """Return a server's first id."""
     counter, epoch, xid = _lock_ids(store)
     # A counter of another incarnation is from a restored backup. The next global id must follow those shown since.
     is_restored = False

@@ -47,7 +47,6 @@ OF_SEAT: Final[dict[str, tuple[int, ...]]] = {
     "DEAD_PROBE_KEYS_MAX": (3, 9),
     "DEAD_SPANS_TIDY_MS": (100, 500),
     "DEAD_SPANS_BYTES_MAX": (6_000, 30_000),
-    "AFFINITY_STEPS": (4, 16),
     "LOCK_COPY_PART_BYTES": (128, 512),
     "ENTRY_BLOCKS_MAX": (1, 2),
     "SKIPPED_LOCKS_MAX": (1, 2),
@@ -55,10 +54,6 @@ OF_SEAT: Final[dict[str, tuple[int, ...]]] = {
     "MERGED_BLOCKS_MAX": (0, 1),
     "REWRITTEN_BLOCK_BYTES_MAX": (1, 256),
     "SEARCHED_BLOCK_BYTES_MAX": (1, 256),
-}
-"""The knobs that only open transactions meet."""
-
-OF_SERVERS: Final[dict[str, tuple[int, ...]]] = {
     "INVALIDATION_BYTES_MAX": (16, 64),
     "INVALIDATION_SPANS_MAX": (1, 2),
     "INVALIDATION_BOUND_BYTES": (9, 12),
@@ -71,7 +66,7 @@ OF_SERVERS: Final[dict[str, tuple[int, ...]]] = {
     "FORGET_RANGES_MIN": (1, 2),
     "TIMESTAMP_PROXY_SERVERS_MIN": (2,),
 }
-"""And those that they meet only while all nodes serve."""
+"""The knobs that only open transactions meet."""
 
 KNOBS: Final[dict[str, tuple[int, ...]]] = {
     "CHUNK_ROWS_MAX": FEW,
@@ -97,7 +92,6 @@ KNOBS: Final[dict[str, tuple[int, ...]]] = {
     "RAFT_WINDOW_BYTES_MAX": (64, 512),
     "CHAIN_RANGES_MAX": (1, 2),
     **OF_SEAT,
-    **OF_SERVERS,
 }
 """The values that a seed draws from, by the limit's name."""
 
@@ -125,14 +119,6 @@ OUTGROWN: Final[Settings] = tuple(
 )
 """Production's values of the knobs with which large tables can't be read or copied in time."""
 
-RELEASED_NAMES: Final = {
-    "INVALIDATION_BYTES_MAX": "BULLETIN_BYTES_MAX",
-    "INVALIDATION_SPANS_MAX": "BULLETIN_SPANS_MAX",
-    "INVALIDATION_BYTES_PER_SECOND_MAX": "BULLETIN_BYTES_PER_SECOND_MAX",
-    "INVALIDATION_LOG_BYTES_MAX": "BULLETINS_BYTES_MAX",
-}
-"""What 0.4.0 called some knobs. The command line still takes these names, and they seed the draws."""
-
 OPERATIONS_MAX: Final = 2_000
 """A run has outgrown those after this many operations."""
 
@@ -145,7 +131,7 @@ def draw_limits(chance: Chance, among: Collection[str], needed: Collection[str])
     """
     if chance.child("none").one_in(4):
         among = ()
-    streams = {name: chance.child(RELEASED_NAMES.get(name, name)) for name in KNOBS}
+    streams = {name: chance.child(name) for name in KNOBS}
     return tuple(
         (name, stream.choice(KNOBS[name]))
         for name, stream in streams.items()
@@ -183,7 +169,6 @@ def parse_limits(text: str) -> Settings:
     settings = []
     for part in [] if text == "none" else text.split(","):
         name, _, value = part.strip().partition("=")
-        name = next((new for new, old in RELEASED_NAMES.items() if old == name), name)
         if name not in KNOBS:
             raise ValueError(f"a run can't set the limit '{name}'; there are {', '.join(KNOBS)} and none")
         least = min(KNOBS[name])

@@ -29,7 +29,6 @@ from typing import Any, Final, Protocol
 
 from ourodb.base import limits
 from ourodb.base.ports import Address, Ports
-from ourodb.cluster.gossip.features import PREVIOUS
 from ourodb.config import Config
 from ourodb.errors import OuroError
 from ourodb.sim.chance import Chance
@@ -145,7 +144,6 @@ class Machine:
         repair_every_s: interval between repairs of its ring replicas; 0: only urgent ones, since repairs would hide the
             bugs that a run looks for.
         holds_upgrade: it runs with ``--upgrade hold``.
-        held_level: the feature level of a cluster that it founds under that hold.
         hint_window_s: how long it keeps hints for a peer.
         options: further options of its node, by their names in ``Config``.
         replaces: id of the node that it replaces; 0 for none.
@@ -192,7 +190,6 @@ class Machine:
         self.repair_every_s = 0
         self.hint_window_s = limits.HINT_WINDOW_S
         self.holds_upgrade = self.holds_clock_steps = False
-        self.held_level = PREVIOUS
         self.replaces = 0
         self.options: dict[str, Any] = {}
         self.may_be_refused = self.is_stranger = self.has_handed_over = False

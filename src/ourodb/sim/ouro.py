@@ -82,7 +82,6 @@ class OuroProgram:
             machine.address,
             machine.native,
             SECRET,
-            held_level=machine.held_level,
         )
         self.start, self.stop, self.settle = node.start, node.stop, node.settle
         self.receive, self.peer_lane_lost = node.receive, node.peer_lane_lost

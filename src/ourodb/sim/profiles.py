@@ -23,7 +23,7 @@ from ourodb.base import limits
 from ourodb.cql.schema.model import EVENTUAL, GLOBAL
 from ourodb.sim.chance import Chance
 from ourodb.sim.faults.kinds import FAULTS
-from ourodb.sim.knobs import KNOBS, LOCAL, OF_SEAT, OF_SERVERS, draw_limits, format_limits
+from ourodb.sim.knobs import KNOBS, LOCAL, OF_SEAT, draw_limits, format_limits
 from ourodb.sim.machine import HEAL_AFTER_S
 from ourodb.sim.run import LOCAL_QUORUM, QUORUM, Plan
 from ourodb.sim.workloads import WORKLOADS
@@ -76,7 +76,7 @@ LED: Final = (
     "snapshot",
 )
 """Workloads that set no timestamps, and so can run in a keyspace with leaders."""
-SEATED: Final = ("open", "open-all", "change-log")
+SEATED: Final = ("open", "change-log")
 """Workloads whose clients ask gateways."""
 ONLY_LED: Final = ("transaction", "pairs", "pairs-at-one", "namesakes", *SEATED)
 """Workloads that need a keyspace with leaders."""
@@ -156,8 +156,6 @@ def drawn(seed: int, *, workloads: Sequence[str] = DRAWN, **said: Any) -> Plan:
     among: Collection[str] = LOCAL if traits["data_centers"] > 1 or traits.get("round_trip_ms") else KNOBS
     if traits["workload"] not in SEATED:
         among = tuple(name for name in among if name not in OF_SEAT)
-    if traits["workload"] not in ("open-all", "change-log"):
-        among = tuple(name for name in among if name not in OF_SERVERS)
     needed = NEEDED_KNOBS.get(traits["workload"], ())
     traits.setdefault("small_limits", draw_limits(profile.child("limits"), among, needed))
     if traits["consistency"] == EVENTUAL and profile.child("outage").one_in(OUTAGE_ONE_IN):

@@ -41,7 +41,7 @@ from ourodb.sim.workloads import WORKLOADS
 from ourodb.sim.workloads.backup import BackupWorkload
 from ourodb.sim.workloads.feed import FeedWorkload
 from ourodb.sim.workloads.machines.workload import MachinesWorkload
-from ourodb.sim.workloads.open_transactions.workload import OpenWorkload, among_many_servers, with_archiver
+from ourodb.sim.workloads.open_transactions.workload import OpenWorkload, with_archiver
 from ourodb.sim.workloads.sides import SINGLE
 from ourodb.sim.workloads.stage import NeverDone, Reply, Script, Stage, Workload
 from ourodb.sim.world import FACTOR, World
@@ -83,7 +83,6 @@ IN_SIMULATOR: dict[str, Callable[[Stage, World], Workload]] = {
     "feed": FeedWorkload,
     "machines": MachinesWorkload,
     "open": OpenWorkload,
-    "open-all": among_many_servers,
 }
 """The workloads that reach into the nodes, and so run only in the simulator."""
 

@@ -47,8 +47,8 @@ def cluster(
         dcs, racks: data centres (``datacenter1``, ...) and racks in each (``rack1``, ...) to spread them over.
         tls: the nodes and ``Ring.connect`` use TLS.
         login: the nodes require a password, and ``Ring.connect`` logs in as ``Ring.user``.
-        postgres: the ring serves PostgreSQL's clients, too, at ``Ring.postgres_url()``.
-        postgres_servers: "all" for a PostgreSQL server on every node, or "one"; either implies ``postgres``.
+        postgres: every node serves PostgreSQL's clients, too, at ``Ring.postgres_url()``.
+        postgres_servers: "all" means the same as ``postgres``.
         options: more options for ``ouro serve``, as in ``["--num-tokens=4"]``.
     Raises:
         RingError: the nodes couldn't be started; the message has the end of their logs.

@@ -34,8 +34,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help=f"Nodes of the ring in fixture `ouro`; {NODES} by default.",
     )
     parser.addini("ouro_nodes", "Nodes of the ring in fixture `ouro`.", default=str(NODES))
-    servers = "Whether one node serves PostgreSQL in fixture `ouro_postgres`, or all; one by default."
-    parser.getgroup("ouro").addoption("--ouro-postgres-servers", choices=("one", "all"), help=servers)
+    servers = "Which nodes serve PostgreSQL in fixture `ouro_postgres`: always all."
+    parser.getgroup("ouro").addoption("--ouro-postgres-servers", metavar="all", help=servers)
     parser.addini("ouro_postgres_servers", servers, default="")
 
 

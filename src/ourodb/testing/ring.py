@@ -26,6 +26,7 @@ from ourodb.client.local.agreement import disagreement, look
 from ourodb.client.local.authority import NODE, make_authority
 from ourodb.client.local.layout import NodePlan
 from ourodb.client.local.process import clean_environment, staying_small
+from ourodb.config import NO_SINGLE_SERVER
 from ourodb.testing.places import free_network, free_postgres_port, new_folder
 from ourodb.testing.process import POLL_S, ServerProcess, start_node, until
 from ourodb.testing.process import TIMEOUT_S as TIMEOUT_S
@@ -34,9 +35,6 @@ from ourodb.testing.psql import run_psql
 
 if TYPE_CHECKING:
     from cassandra.cluster import Session
-
-PATIENCE_S: Final = TIMEOUT_S
-"""The name of ``TIMEOUT_S`` up to 0.4.0."""
 
 OPTIONS: Final = (
     "--gossip-ms=200",
@@ -169,11 +167,11 @@ class Ring:
         Raises:
             LayoutError, NoPlaceError: the layout is invalid, or no addresses are free.
         """
-        if postgres_servers not in ("", "one", "all"):
-            raise layout.LayoutError(f'postgres_servers is "one" or "all", not {postgres_servers!r}')
-        if postgres_servers:
-            postgres, options = True, [f"--postgres-servers={postgres_servers}", *options]
-        self._balances = postgres_servers == "all"
+        if postgres_servers == "one":
+            raise layout.LayoutError(f'postgres_servers="one": {NO_SINGLE_SERVER}; drop the option')
+        if postgres_servers not in ("", "all"):
+            raise layout.LayoutError(f'postgres_servers can only be "all", not {postgres_servers!r}')
+        postgres = postgres or bool(postgres_servers)
         address, ports = free_network(nodes)
         self.folder = new_folder()
         if tls:
@@ -333,24 +331,18 @@ class Ring:
             self.wait_for_postgres()
 
     def postgres_url(self, database: str = "postgres", *, node: int | None = None) -> str:
-        """The superuser's URL for libpq. It finds the server on whichever node runs it, or only on ``node``."""
+        """The superuser's URL for libpq. It picks the server of any node, or only that of ``node``."""
         nodes = self.nodes if node is None else [self.nodes[node]]
         login = "postgres" if self.user is None else f"postgres:{self.user[1]}"
         tls = {"sslmode": "verify-full", "sslrootcert": str(self.folder / CA)} if self.is_secure else {}
         if self.is_secure and (trust := self.operator.trust).cert:
             tls |= {"sslcert": trust.cert, "sslkey": trust.key or trust.cert}
-        balance = {"load_balance_hosts": "random"} if self._balances and len(nodes) > 1 else {}
+        balance = {"load_balance_hosts": "random"} if len(nodes) > 1 else {}
         hosts = [f"{one.address}:{self.postgres_port}" for one in nodes]
         return postgres_url(hosts, database, login, **tls, **balance)
 
-    def let_all_serve(self) -> None:
-        """Run a PostgreSQL server on every node, as ``ouro servers all`` does, and wait for them."""
-        self.nodes[0].status("/servers", {"all_serve": True})
-        until(lambda: all(node.status("/servers")["all_serve"] for node in self.nodes))
-        self.wait_for_postgres()
-
     def wait_for_postgres(self) -> RingNode:
-        """Wait until a PostgreSQL server takes logins, or all if all nodes serve, and return its node.
+        """Wait until the PostgreSQL servers of all running nodes take logins, and return the first of these nodes.
 
         Raises:
             RingError: no node can start one, or it takes too long.
@@ -370,7 +362,7 @@ class Ring:
                 node: report for node, report in reports.items() if "--postgres=0" not in node.extra_options
             }
             for node, report in reports.items():
-                if report.get("all_serve") and len(node.status("/servers")["serving"]) < len(reports):
+                if report and len(node.status("/servers")["serving"]) < len(reports):
                     break
                 if report.get("pid"):
                     self._postgres_programs = Path(report["programs"])

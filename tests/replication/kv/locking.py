@@ -8,17 +8,25 @@ import pytest
 from tests.harness.seated import Client, Seated, Serving, cells_of, key, space
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, Message, everything_passes
 
+from ourodb.base import limits
 from ourodb.cluster.gossip import common_time
-from ourodb.cluster.gossip.features import PREVIOUS
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.messages import TimeoutNow
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import BUSY, COMMIT, FLUSH, KEY_SHARE, LOCK, NO_WAIT, OK, UPDATE
 from ourodb.replication.kv.messages.read_messages import TimestampRequest, decode_question
+from ourodb.replication.kv.replica import step_entries
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
-from ourodb.replication.ranges.replica.flushed_intents import names_in
+from ourodb.replication.ranges.replica.flushed_intents import (
+    encode_intent,
+    flush_number_of,
+    locks_of,
+    names_in,
+)
+from ourodb.replication.ranges.replica.pieces import flushed_piece
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.write_messages import RowRequest, decode_write
+from ourodb.storage.records.pieces import decode_cells, position_of
 
 A, B, BORDER, C, D = map(key, (1, 2, 5_000, 5_001, 5_002))
 OLD, NEW = b"old", b"new"
@@ -29,9 +37,9 @@ def trust_own_clocks(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(common_time, "NEAR_US", 1 << 60)
 
 
-def two_ranges(*, holds_upgrade: bool = False, held_level: int = PREVIOUS) -> Seated:
+def two_ranges() -> Seated:
     """Machine 0 has the seat, 1 leads A and B, and 2 leads C and D. A and C have values."""
-    ring = Seated(splits=[BORDER], holds_upgrade=holds_upgrade, held_level=held_level)
+    ring = Seated(splits=[BORDER])
     ring.lead(A, 1)
     ring.lead(C, 2)
     ring.connect().commit({A: OLD, C: OLD})
@@ -39,18 +47,18 @@ def two_ranges(*, holds_upgrade: bool = False, held_level: int = PREVIOUS) -> Se
     return ring
 
 
-def far_ranges(*, holds_upgrade: bool = False, held_level: int = PREVIOUS) -> Seated:
+def far_ranges() -> Seated:
     """As ``two_ranges``, but machine 0 has no replica, and 3 is the timestamp oracle, in a range without rows."""
-    ring = Seated(4, holds_upgrade=holds_upgrade, held_level=held_level)
+    ring = Seated(4)
     _spread(ring)
     return ring
 
 
 def many_ranges() -> Serving:
-    """As ``far_ranges``, but all nodes serve. Machine 0 has the lower seat, and 4, without a replica too, the other."""
+    """As ``far_ranges``, but with two seats. Machine 0 has the lower seat, and 4, without a replica too, the other."""
     ring = Serving(5)
     _spread(ring)
-    ring.let_all_serve(0, 4)
+    ring.serve_on(0, 4)
     return ring
 
 
@@ -196,10 +204,15 @@ def elect(ring: Seated) -> None:
     depose(ring, C, 2, 3)
 
 
+def leave_locks_behind(patch: pytest.MonkeyPatch) -> None:
+    """No leader can pass its locks on, as when its disk hangs or is full."""
+    patch.setattr(RangeReplica, "carries_locks", False)
+
+
 def merge(ring: Seated) -> None:
-    """Lose the locks in a merge, as during an upgrade."""
+    """Lose the locks in a merge."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(RangeReplica, "carries_locks", False)
+        leave_locks_behind(patch)
         ring.merge(C)
 
 
@@ -218,6 +231,25 @@ def is_free(ring: Seated, row: bytes, mode: int = UPDATE) -> bool:
 def flushed(client: Client, writes: Mapping[bytes, bytes | None] | None = None) -> Client:
     client.ok(FLUSH, cells_of(writes or {}))
     return client
+
+
+def flush_single_intents(patch: pytest.MonkeyPatch) -> None:
+    """Leaders store each flushed lock and value under its own key, as 0.5.0 did. Replicas must still read these."""
+    make_flush = step_entries.make_flush
+
+    def single(step, table, store, own):
+        if not step.blocks:
+            return make_flush(step, table, store, own)
+        cells = [cell for block in step.blocks for cell in decode_cells(block.piece())]
+        intents = []
+        for row, value in zip(cells[::2], cells[1::2], strict=True):
+            before = own.single_at(store, position_of(row))
+            locks = locks_of(before) if before else [(UPDATE, step.request.request_number, 0)]
+            intents.append(encode_intent(flush_number_of(before) if before else 1, locks, value))
+        return [flushed_piece(own.name, cells[::2], intents, True)]
+
+    patch.setattr(limits, "MERGED_BLOCKS_MAX", -1)
+    patch.setattr(step_entries, "make_flush", single)
 
 
 def has_flushed(ring: Seated) -> bool:

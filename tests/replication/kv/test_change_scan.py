@@ -290,13 +290,6 @@ def test_wrong_requests_get_no_page(ring: Seated) -> None:
     assert client.ask(CHANGES, cell(1), moment=at_us).status == HISTORY_GONE
 
 
-def test_no_scan_begins_before_the_upgrade_is_finished() -> None:
-    client = two_ranges(holds_upgrade=True).connect()
-    at_us = now(client)
-    answer = client.ask(CHANGES, cell(at_us), moment=at_us)
-    assert (answer.status, b"upgraded" in answer.cells[0]) == (FAILED, True)
-
-
 def logged(ring: Serving) -> Serving:
     """Give the cluster a change log, but no archiver."""
     ring.submit(ScheduleBackups("file:///nowhere", 3600, is_continuous=True))

@@ -12,42 +12,20 @@ from tests.replication.kv.locking import (
     A,
     B,
     C,
-    D,
     ask_lock,
-    far_ranges,
-    held_commit,
-    holder,
-    lock,
     two_ranges,
 )
 
-from ourodb.cluster.gossip.features import RELEASE_4
 from ourodb.cluster.metadata.commands import AllKnow
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import protocol, step_requests, steps
-from ourodb.replication.kv.messages.protocol import GET, IF_PRESENT, MADE, MOMENT
+from ourodb.replication.kv.messages.protocol import GET, MADE, MOMENT
 from ourodb.replication.kv.messages.read_messages import ELSEWHERE, Get, Question
 from ourodb.storage.records.pieces import position_of
 
 pytestmark = pytest.mark.slow
 
 AHEAD_US = 10_000_000
-
-
-def test_a_commit_is_later_than_what_its_locks_have_seen() -> None:
-    """Without a timestamp oracle, the gateway may hear the time of the first commit only after the second."""
-    ring = far_ranges(holds_upgrade=True, held_level=RELEASE_4)
-    first, second = holder(ring, C), holder(ring, A)
-    number = held_commit(ring, first, {C: NEW}, steps.COMMIT_FROM)
-    ring.machines[2].jump(AHEAD_US)
-    ring.fate = lambda message: HOLD if message.verb == Verb.RANGE_WRITE and message.is_reply else PASS
-    ring.let_in()
-    ring.until(lambda: ring.held)
-    ring.fate = everything_passes
-    assert lock(second, D, flags=IF_PRESENT) == [None]
-    at_us = second.commit({A: NEW})
-    ring.let_in()
-    assert first.wait(number).moment < at_us
 
 
 def test_a_commit_is_later_than_its_loads(ring: Seated) -> None:
@@ -88,14 +66,15 @@ def test_a_lock_of_a_deposed_leader_is_asked_for_again(ring: Seated) -> None:
 
 
 def test_the_fence_follows_a_range_that_merges_into_a_fenced_one() -> None:
-    """An oracle would know the time as well."""
-    ring = two_ranges(holds_upgrade=True, held_level=RELEASE_4)
+    """That range has a time which the oracle has never heard, as after a restore."""
+    ring = two_ranges()
     ring.split(B)
     ring.lead(B, 1)
     ring.lead(A, 0)
     fast = ring.replica(2, C)
     ring.soon(2, lambda: fast.advance(fast.last_us + 10 * AHEAD_US, lambda error: None))
-    at_us = ring.connect().commit({C: NEW})
+    ring.run_for(0.1)
+    at_us = fast.last_us
     ring.fate = lambda message: LOSE if (message.verb, message.receiver) == (Verb.SEAT_READ, 2) else PASS
     merge = partial(ring.node(0).range_store.auto_merge.merge, ring.range_of(C).id, lambda outcome: None)
     ring.node(0).ports.scheduler.after(500, merge)

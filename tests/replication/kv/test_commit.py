@@ -316,7 +316,9 @@ def test_a_lock_beside_a_logged_intent_stays_held_in_its_mode_under_the_next_lea
     number = ask_lock(other, C)
     assert waits(ring, other, number, 12)
     ring.fate = everything_passes
-    assert other.wait(number).moment >= client.wait(committing).moment > 0
+    assert other.wait(number).status == OK
+    assert other.get(B, D) == [NEW, NEW]
+    assert client.wait(committing).status == OK
 
 
 def test_a_commit_passes_the_intent_of_another_that_shares_its_lock(ring: Seated) -> None:

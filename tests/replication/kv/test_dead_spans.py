@@ -16,6 +16,7 @@ from ourodb.errors import Overloaded
 from ourodb.replication.kv.messages import protocol
 from ourodb.replication.kv.messages.read_messages import DONE, ReadReply, Scan
 from ourodb.replication.kv.replica.sorted_reads import read_sorted
+from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
 from ourodb.replication.kv.replica.versions import Versions
 from ourodb.sim.disk import Conditions
 from ourodb.sim.knobs import OF_SEAT
@@ -266,7 +267,7 @@ def test_a_late_deletion_hides_no_row() -> None:
     copy = mutation_of(int.from_bytes(use.incarnation, "big"), position_of(row), None, 106)
     apply_all(ring.node(0).rows.store, [(use, copy)], 1)
     assert met(ring, 0).get(row) == JOB
-    assert len(met(ring, 0)) < 5
+    assert len(met(ring, 0).keys() - {CEILING_KEY}) < 5
 
 
 def test_a_full_memory_keeps_the_head_of_a_queue(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-import msgspec
 import pytest
 from tests.harness.seated import Client, Seated, key
 from tests.harness.virtual_ring import HOLD, PASS, Message, everything_passes
@@ -27,7 +26,6 @@ from tests.replication.kv.locking import (
 )
 
 from ourodb.base import limits
-from ourodb.cluster.gossip.features import RELEASE_6
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import (
@@ -39,7 +37,7 @@ from ourodb.replication.kv.messages.protocol import (
     UNLOCK,
     UNSERIALIZABLE,
 )
-from ourodb.replication.kv.messages.read_messages import Scan, decode_question, encode
+from ourodb.replication.kv.messages.read_messages import Scan, decode_question
 from ourodb.storage.records.pieces import position_of
 
 pytestmark = pytest.mark.slow
@@ -201,13 +199,6 @@ def test_a_rollback_cancels_the_early_check(far: Seated) -> None:
     assert not far.held
 
 
-def test_a_cluster_with_older_nodes_checks_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    job = Job(filled(far_ranges(holds_upgrade=True, held_level=RELEASE_6), monkeypatch))
-    job.ring.connect().commit({ROWS[-1]: NEW})
-    assert job.check_early() == OK
-    assert job.commit()[0] == UNSERIALIZABLE
-
-
 def slow_commit(patch: pytest.MonkeyPatch, is_flushed: bool) -> tuple[Seated, Client, int]:
     """Return a ring, and a read that waits for another server's commit, whose check takes a page each second."""
     ring = filled(many_ranges(), patch)
@@ -244,22 +235,3 @@ def test_a_read_that_its_client_has_given_up_waits_no_further(monkeypatch: pytes
     while waits(ring, reader, number, 1):
         ring.let_in()
     assert reader.answers[number].status == ABORTED
-
-
-def test_a_node_of_the_last_release_ignores_the_new_fields() -> None:
-    class OlderScan(msgspec.Struct, array_like=True, tag=1):
-        start: bytes
-        end: bytes
-        at_us: int
-        is_newest: bool
-        bytes_max: int
-        rows_max: int
-        is_backward: bool
-        has_times: bool
-        spans: list[tuple[bytes, bytes]] | None
-        is_optional: bool
-        checker: bytes
-        is_strict: bool
-
-    item = Scan(A, C, 7, False, 1, 1, False, False, checker=b"job", check_id=b"id", is_early=True)
-    assert msgspec.msgpack.decode(encode(item), type=OlderScan).checker == b"job"

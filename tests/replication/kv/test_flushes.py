@@ -19,6 +19,7 @@ from tests.replication.kv.locking import (
     ask_lock,
     depose,
     far_ranges,
+    flush_single_intents,
     flushed,
     has_flushed,
     held_commit,
@@ -28,20 +29,17 @@ from tests.replication.kv.locking import (
     many_ranges,
     once,
     silence,
-    two_ranges,
     waits,
 )
 from tests.replication.kv.servers.serving import reader_of
 
 from ourodb.backup.taking.copies import counts
 from ourodb.base import limits
-from ourodb.cluster.gossip.features import RELEASE_5, RELEASE_6
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
     BACKWARD,
-    FAILED,
     FLUSH,
     GET,
     KEY_SHARE,
@@ -60,9 +58,11 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(params=["blocks", "single intents"])
-def far(request: pytest.FixtureRequest) -> Seated:
+def far(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Seated:
     """Machine 3 leads the status keys."""
-    return far_ranges(holds_upgrade=request.param != "blocks", held_level=RELEASE_6)
+    if request.param != "blocks":
+        flush_single_intents(monkeypatch)
+    return far_ranges()
 
 
 def test_others_read_and_write_beside_flushed_writes(far: Seated) -> None:
@@ -321,9 +321,3 @@ def test_flushed_writes_allow_no_write_skew() -> None:
     outdated = reader_of(many, A, B)
     flushed(reader_of(many, A, A), {A: OLD}).commit({})
     assert outdated.wait(ask_commit(outdated, {B: NEW})).status == UNSERIALIZABLE
-
-
-def test_nothing_is_flushed_before_the_upgrade_is_finished() -> None:
-    ring = two_ranges(holds_upgrade=True, held_level=RELEASE_5)
-    assert holder(ring, A).ask(FLUSH).status == FAILED
-    assert not has_flushed(ring)

@@ -17,6 +17,7 @@ from tests.replication.kv.locking import (
     ask_lock,
     depose,
     far_ranges,
+    flush_single_intents,
     flushed,
     has_flushed,
     holder,
@@ -27,8 +28,6 @@ from tests.replication.kv.locking import (
 )
 
 from ourodb.base import limits
-from ourodb.cluster.gossip.features import INTENT_BLOCKS, NEWEST, RELEASE_6
-from ourodb.cluster.metadata.commands import AllKnow
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
@@ -516,13 +515,13 @@ def test_rollbacks_leave_the_locks_of_a_model(
 
 
 @pytest.mark.parametrize("upheaval", UPHEAVALS)
-def test_a_transaction_spans_the_arrival_of_blocks(upheaval: str) -> None:
-    ring = far_ranges(holds_upgrade=True, held_level=RELEASE_6)
-    client = flushed(flushed(holder(ring, C, *ROWS[::2], mode=NO_KEY_UPDATE)), dict.fromkeys(LEFT, NEW))
+def test_single_values_commit_beside_blocks(upheaval: str) -> None:
+    ring = far_ranges()
+    with pytest.MonkeyPatch.context() as patch:
+        flush_single_intents(patch)
+        client = flushed(flushed(holder(ring, C, *ROWS[::2], mode=NO_KEY_UPDATE)), dict.fromkeys(LEFT, NEW))
     assert count_singles(ring, 2) == len(stored_intents(ring, 2)) == 7
     lock(client, D)
-    ring.submit(AllKnow(NEWEST))
-    ring.until(lambda: all(ring.node(index).view.supports(INTENT_BLOCKS) for index in range(4)))
     flushed(client, dict.fromkeys(RIGHT, NEW))
     assert (stored_blocks(ring, 2, LOCKS), stored_blocks(ring, 2, VALUES)) == ([[D]], [RIGHT])
     UPHEAVALS[upheaval](ring)
@@ -530,23 +529,3 @@ def test_a_transaction_spans_the_arrival_of_blocks(upheaval: str) -> None:
     client.commit({C: NEW})
     ring.until(lambda: not has_flushed(ring))
     assert client.get(C, *ROWS) == [NEW] * 9
-
-
-@pytest.mark.parametrize("written", [[], RIGHT[:1]])
-@pytest.mark.parametrize("changes_leader", [False, True])
-def test_locks_are_deleted_through_the_log_until_the_upgrade_is_finished(
-    written: list[bytes], changes_leader: bool
-) -> None:
-    """Machine 1 stands for a follower of 0.5.0, which deletes no lock of a committed transaction by itself."""
-    ring = far_ranges(holds_upgrade=True, held_level=RELEASE_6)
-    for index in (1, 2) if changes_leader else (1,):
-        ring.node(index).lock_server.shared.recovery.check_flushed = lambda replica: None
-    client = flushed(flushed(holder(ring, *ROWS)), dict.fromkeys(written, NEW))
-    ring.until(lambda: count_singles(ring, 1) == len(ROWS))
-    client.commit({A: NEW})
-    if changes_leader:
-        ring.run_for(1)
-        ring.lead(C, 3)
-    ring.run_for(2)
-    assert count_singles(ring, 1) == 0
-    assert ring.stored(1, space(2)) == written

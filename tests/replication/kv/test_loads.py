@@ -11,8 +11,6 @@ from tests.replication.kv.locking import NEW, once
 
 from ourodb.base import limits
 from ourodb.base.ports import DiskRoom
-from ourodb.cluster.gossip import features
-from ourodb.replication.kv.gateway.leaders import Leaders
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import DISK_FULL, FAILED, LOAD, OK, TOO_LARGE
 from ourodb.replication.ranges.replica.pieces import expanded, rows_piece, within
@@ -46,12 +44,10 @@ def entries_for(loaded: dict[bytes, bytes]) -> int:
 
 
 @pytest.mark.parametrize("beyond", [0, 1])
-def test_an_entry_has_bounds(beyond: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_entry_has_bounds(beyond: int) -> None:
     assert entries_for(rows(LOADED_KEYS + beyond)) == 1 + beyond
     half = limits.LOADED_BYTES_MAX // 2 - 8 - len(key(0))
     assert entries_for({key(at): Random(at).randbytes(half + at * beyond) for at in (0, 1)}) == 1 + beyond
-    monkeypatch.setattr(Leaders, "supports", lambda self, ability: ability < features.PIECES)
-    assert entries_for(rows(PIECE_KEYS + beyond)) == 1 + beyond
 
 
 def test_a_piece_is_checked() -> None:

@@ -27,7 +27,6 @@ from tests.replication.kv.locking import (
 )
 
 from ourodb.base import limits
-from ourodb.cluster.gossip.features import RELEASE_6
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import (
@@ -106,11 +105,11 @@ def test_workers_lock_ten_times_the_room_without_a_notice(ring: Seated, how: dic
     ring.until(lambda: is_clean(ring) and not has_flushed(ring))
 
 
-@pytest.mark.parametrize("all_serve", [False, True])
+@pytest.mark.parametrize("has_two_seats", [False, True])
 def test_idle_holders_are_flushed_once_their_locks_meet_at_one_leader(
-    all_serve: bool, monkeypatch: pytest.MonkeyPatch
+    has_two_seats: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    ring = many_ranges() if all_serve else two_ranges()
+    ring = many_ranges() if has_two_seats else two_ranges()
     # Only the leader is to be short of room.
     ring.node(0).lock_server.room._keys_max = 10 * limits.OPEN_KEYS_MAX
     firsts = LEFT, LEFT + 20, RIGHT, RIGHT + 20
@@ -283,15 +282,3 @@ def test_a_flush_for_room_notices_a_lost_lock(ring: Seated) -> None:
     ring.run_for(1)
     assert client.wait(ask_commit(client, {C: NEW})).status == ABORTED
     assert ring.connect().get(C) == [OLD]
-
-
-def test_during_an_upgrade_leaders_send_no_notice_and_holders_flush() -> None:
-    ring = two_ranges(holds_upgrade=True, held_level=RELEASE_6)
-    ring.node(0).lock_server.room._keys_max = 10 * limits.OPEN_KEYS_MAX
-    client = medium_holder(ring, LEFT, ROOM - 12)
-    ring.run_for(1)
-    assert not has_flushed(ring)
-    for row in rows(LEFT + 100, 10):
-        lock(client, row)
-    assert in_memory(ring, 1) < 12
-    client.commit({key(LEFT): NEW})

@@ -21,6 +21,7 @@ from tests.replication.kv.locking import (
     holder,
     is_clean,
     is_free,
+    leave_locks_behind,
     lock,
     lose_steps_to,
     once,
@@ -29,7 +30,6 @@ from tests.replication.kv.locking import (
 )
 
 from ourodb.base import limits
-from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.cluster.metadata.commands import LeadRange, SplitRange
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import steps
@@ -169,9 +169,12 @@ def test_a_cancelled_lock_that_reaches_the_next_leader_holds_nothing(ring: Seate
     assert is_free(ring, A)
 
 
-def test_a_lock_that_outlasts_its_request_holds_nothing_in_a_later_term() -> None:
-    """During an upgrade no grant travels, so only its term shows that the request is late."""
-    ring = two_ranges(holds_upgrade=True, held_level=RELEASE_5)
+def test_a_lock_that_outlasts_its_request_holds_nothing_in_a_later_term(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """No grant travels, so only its term shows that the request is late."""
+    ring = two_ranges()
+    leave_locks_behind(monkeypatch)
     client = ring.connect()
     once(ring, steps.LOCK, HOLD)
     lock(client, A)
@@ -182,9 +185,10 @@ def test_a_lock_that_outlasts_its_request_holds_nothing_in_a_later_term() -> Non
     assert is_free(ring, A)
 
 
-def test_a_cancelled_lock_holds_nothing_in_a_merged_range() -> None:
-    """Both ranges are in their first term. During an upgrade no grant travels, to show that the request is late."""
-    ring = Seated(holds_upgrade=True, held_level=RELEASE_5)
+def test_a_cancelled_lock_holds_nothing_in_a_merged_range(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Both ranges are in their first term. No grant travels, to show that the request is late."""
+    ring = Seated()
+    leave_locks_behind(monkeypatch)
     ring.lead(A, 1)
     for at in (B, BORDER):
         ring.split(at)
@@ -322,10 +326,11 @@ def test_a_new_range_with_another_first_leader_has_no_locks(ring: Seated) -> Non
 
 @pytest.mark.parametrize(("seconds", "status"), [(0.5, OK), (1.5, ABORTED)])
 @pytest.mark.parametrize("change", ["handover", "merge"])
-def test_during_an_upgrade_planned_changes_wait_a_second_for_holders(
-    change: str, seconds: float, status: int
+def test_if_locks_cannot_travel_planned_changes_wait_a_second_for_holders(
+    change: str, seconds: float, status: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    ring = two_ranges(holds_upgrade=True, held_level=RELEASE_5)
+    ring = two_ranges()
+    leave_locks_behind(monkeypatch)
     client, late, replica = holder(ring, C), ring.connect(), ring.replica(2, C)
     if change == "merge":
         ring.soon(0, lambda: ring.node(0).range_store.auto_merge.merge(replica.range.id, lambda _: None))
@@ -351,8 +356,11 @@ def test_a_leader_gives_no_first_lock_while_it_hands_over() -> None:
     client.commit({A: NEW})
 
 
-def test_during_an_upgrade_the_preferred_leader_waits_for_a_long_transaction() -> None:
-    ring = two_ranges(holds_upgrade=True, held_level=RELEASE_5)
+def test_if_locks_cannot_travel_the_preferred_leader_waits_for_a_long_transaction(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    ring = two_ranges()
+    leave_locks_behind(monkeypatch)
     client = holder(ring, A)
     ring.submit(LeadRange(ring.range_of(A).id, ring.id(2)))
     ring.run_for(5)
@@ -417,3 +425,15 @@ def test_locks_read_cold_rows(ring: Seated) -> None:
     ring.machines[1].disk.conditions = Conditions(sync_stall_one_in=0, later_one_in=1)
     assert lock(client, *rows) == list(rows.values())
     assert ring.node(1).ports.store.laters
+
+
+def test_a_drain_names_no_grant_that_it_has_not_waited_for(ring: Seated) -> None:
+    first, second = holder(ring, B), ring.connect()
+    asked = ask_lock(second, A, B)
+    assert waits(ring, second, asked)
+    table = ring.replica(1, A).row_locks
+    table.closed_until_ms = ring.node(1).peers.now_ms() + limits.ROW_LOCK_DRAIN_MS
+    first.send(UNLOCK)
+    assert waits(ring, second, asked)
+    assert table.held_since_ms is None
+    assert second.wait(asked).cells == [OLD, None]

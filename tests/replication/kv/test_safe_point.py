@@ -93,7 +93,7 @@ def test_a_snapshot_outlasts_restarts_moves_splits_and_its_exporters_server() ->
     for index in range(5):
         ring.node(index).metadata.range_placer._is_submitting = True
     ring.move(key(0), 1, 2, 3)
-    ring.let_all_serve(0, 4)
+    ring.serve_on(0, 4)
     moment = held_snapshot(ring, 4)
     expire(ring, 3 * HOUR_S)
     for index in (1, 2, 3):

@@ -1,4 +1,4 @@
-"""Which node has the seat, on virtual time. If this fails, two servers run, or none does, or the seat flaps."""
+"""A node's seat, on virtual time. If this fails, a seat serves twice, a node gets none, or seats flap."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.backup.restores import Backup, Loader
 from tests.harness.candidates import Candidates
 
 from ourodb.backup.load.requests import begin
-from ourodb.cluster.gossip.features import RELEASE_3, RELEASE_5
+from ourodb.cluster.gossip.features import RELEASE_3, RELEASE_7
 from ourodb.cluster.metadata import seat_rules
 from ourodb.cluster.metadata.commands import CancelRestore, ChooseServers, ForceRanges, LeaveSeat, TakeSeat
 from ourodb.cluster.metadata.evolution import carry_out
@@ -31,106 +31,80 @@ def test_a_cluster_without_candidates_stores_nothing_of_seats():
     assert b"seat" not in zlib.decompress(encode_view(view)[1:])
 
 
-def test_one_of_several_candidates_gets_the_seat_and_keeps_it():
+def test_each_candidate_gets_a_seat_and_keeps_it():
     ring = Candidates(3)
-    holder = ring.holder()
     ring.run_for(10)
-    assert ring.events == [("seated", holder)]
+    assert sorted(ring.events) == [("seated", index) for index in range(3)]
     view = ring.node(0).view
     assert decode_view(encode_view(view)) == view
 
 
-@pytest.mark.parametrize(("fault", "seconds"), [("kill", 6), ("pause", 9), ("lose_power", 9)])
-def test_another_node_takes_over(fault, seconds):
-    ring = Candidates(3)
-    old = ring.holder()
-    getattr(ring.machines[old], fault)()
-    new = ring.holder(seconds, besides=old)
-    if fault == "pause":
-        ring.machines[old].resume()
-    else:
-        ring.start(old)
-        ring.stand(old)
-    ring.run_for(10)
-    assert ring.holders() == [new]
-    assert ring.node(old).view.seat.number == 2
+def seated(ring, index=0):
+    """The machines with a seat, as this one knows them."""
+    return sorted(ring.index(seat.node) for seat in ring.node(index).view.seats.values())
 
 
-def test_a_clean_stop_frees_the_seat_at_once():
+def three_seats():
     ring = Candidates(3)
-    old = ring.holder()
-    ring.soon(old, ring.node(old).hand_over)
+    assert ring.world.run_until(lambda: len(ring.holders()) == 3, 20)
+    ring.events.clear()
+    return ring
+
+
+def test_a_clean_stop_ends_the_seat_at_once():
+    ring = three_seats()
+    ring.soon(1, ring.node(1).hand_over)
     ring.run_for(0.05)
-    ring.machines[old].stop()
-    new = ring.holder(1, besides=old)
-    assert ring.events == [("seated", old), ("unseated", old), ("seated", new)]
+    ring.machines[1].stop()
+    ring.run_for(1)
+    assert (ring.events, seated(ring)) == ([("unseated", 1)], [0, 2])
 
 
-@pytest.mark.parametrize("successor_does", ["stand", "withdraw", "die"])
-def test_the_successor_gets_the_seat_or_else_another_node(successor_does):
-    ring = Candidates(3)
-    old = ring.holder()
-    successor, seat = (old + 2) % 3, ring.node(old).seat
-    seat.successor = ring.id(successor)
-    if successor_does == "withdraw":
-        ring.soon(successor, ring.node(successor).seat.withdraw)
-    elif successor_does == "die":
-        ring.machines[successor].lose_power()
-    ring.soon(old, seat.resign)
-    ring.run_for(12)
-    assert (ring.holder() == successor) == (successor_does == "stand")
-    assert len(ring.events) == 3
+def test_a_node_takes_no_seat_while_it_abstains():
+    ring, reasons = Candidates(3, standing=()), ["it leaves"]
+    ring.node(1).seat.stand(lambda gateway: None, lambda: None, lambda: bool(reasons))
+    ring.run_for(10)
+    assert not seated(ring)
+    reasons.clear()
+    assert ring.holder(5) == 1
 
 
-@pytest.mark.parametrize("has_rival", [False, True])
-def test_a_node_defers_to_a_better_one_but_not_for_ever(has_rival):
-    ring = Candidates(3, standing=())
-    ring.node(1).seat.stand(lambda gateway: None, lambda: None, lambda: True)
-    ring.run_for(3)
-    if has_rival:
-        ring.stand(0)
-    assert ring.holder(5) == (0 if has_rival else 1)
-
-
-def test_stalls_of_all_nodes_and_short_ones_of_the_holder_move_nothing():
-    ring = Candidates(3)
-    holder = ring.holder()
-    for machines, seconds in [(ring.machines, 20), ([ring.machines[holder]], 3)] * 3:
+def test_stalls_of_all_nodes_and_short_ones_of_one_end_no_seat():
+    ring = three_seats()
+    for machines, seconds in [(ring.machines, 20), (ring.machines[:1], 3)] * 3:
         for machine in machines:
             machine.pause()
         ring.run_for(seconds)
         for machine in machines:
             machine.resume()
             ring.run_for(0.5)
-    assert ring.events == [("seated", holder)]
+    assert not ring.events
 
 
-def test_a_holder_that_is_cut_off_gives_up_and_does_not_depose_its_successor():
-    ring = Candidates(3)
-    old = ring.holder()
-    paths = [path for other in range(3) if other != old for path in ((old, other), (other, old))]
+def test_a_node_that_is_cut_off_gives_up_and_deposes_no_other():
+    ring = three_seats()
+    paths = [path for other in (1, 2) for path in ((0, other), (other, 0))]
     ring.world.network.cut(paths)
-    new = ring.holder(9, besides=old)
-    ring.run_for(5)
-    assert ring.holders() == [new]
-    assert "most voters" in ring.node(old).seat.obstacle
+    ring.run_for(14)
+    assert ring.holders() == seated(ring, 1) == [1, 2]
+    assert "most voters" in ring.node(0).seat.obstacle
     ring.world.network.heal(paths)
     ring.run_for(15)
-    assert ring.holders() == [new]
-    assert ring.node(old).view.seat.number == 2
+    assert ring.events == [("unseated", 0), ("seated", 0)]
 
 
 def test_no_seat_serves_twice():
     ring = Candidates(1)
-    ring.holder()
+    first = ring.node(ring.holder()).seat.gateway.seat
     ring.soon(0, ring.node(0).seat.resign)
     ring.run_for(1)
-    assert ring.node(0).view.seat.number == 2
+    (second,) = ring.node(0).view.seats
+    assert second > first
     ring.kill(0)
     ring.start(0)
     ring.stand(0)
     ring.holder()
-    assert ring.node(0).view.seat.number > 2
+    assert ring.node(0).seat.gateway.seat > second
 
 
 def test_a_node_that_returns_without_standing_leaves_its_seat():
@@ -138,8 +112,8 @@ def test_a_node_that_returns_without_standing_leaves_its_seat():
     ring.holder()
     ring.kill(0)
     ring.start(0)
-    ring.stand(1)
-    assert ring.holder(5) == 1
+    ring.run_for(5)
+    assert not seated(ring)
 
 
 def test_the_copies_follow_a_cluster_that_grows():
@@ -162,12 +136,15 @@ def test_a_longer_history_brings_no_moment_back():
         spaces.check_moment(b"any key", now_us - 3_610_000_000)
 
 
-def test_only_the_first_seat_chooses_that_all_serve():
-    ring = Candidates(1, standing=())
-    new, first = ring.node(0).view, TakeSeat(1, 0, 7, 1, all_serve=True)
+def unseated_view():
+    """That of a cluster of 0.6.0 that has never had a seat."""
+    return replace(Candidates(1, standing=()).node(0).view, feature_level=RELEASE_7, all_serve=False)
+
+
+def test_in_an_old_log_only_the_first_seat_chooses_that_all_serve():
+    new, first = unseated_view(), TakeSeat(1, 0, 7, 1, all_serve=True)
     view, _ = carry_out(new, first)
     assert (view.all_serve, list(view.seats)) == (True, [1])
-    assert "upgrade" in seat_rules.obstacle(replace(new, feature_level=RELEASE_5), all_serve=True)
     view, _ = carry_out(view, ChooseServers(False))
     with pytest.raises(InvalidRequest, match="another node has taken over"):
         carry_out(view, first)
@@ -177,12 +154,30 @@ def test_only_the_first_seat_chooses_that_all_serve():
     assert not carry_out(new, convert(of_0_4_0, TakeSeat))[0].all_serve
 
 
+def test_the_only_seat_of_an_old_cluster_ends_and_its_number_is_not_used_again():
+    old, _ = carry_out(unseated_view(), TakeSeat(1, 0, 7, 1))
+    view = seat_rules.with_all_serving(old)
+    assert view == seat_rules.chosen(old, ChooseServers(True))
+    assert (old.seat_stands(1), view.seat_has_ended(1)) == (True, True)
+    assert (seat_rules.had_one_server(old), seat_rules.had_one_server(view)) == (True, False)
+    view, _ = carry_out(view, TakeSeat(1, 0, 8, 1, all_serve=True))
+    assert list(view.seats) == [3]
+    assert seat_rules.with_all_serving(view) is view
+
+
+def test_an_old_cluster_without_seats_gets_no_number_and_all_serve_after_a_restore():
+    view = seat_rules.with_all_serving(unseated_view())
+    assert (view.seat.number, view.mode_epoch) == (0, 0)
+    restored = decode_view(encode_view(seat_rules.ended(decode_view(encode_view(view)), above=50)))
+    assert list(carry_out(restored, TakeSeat(1, 0, 7, 1, all_serve=True))[0].seats) == [52]
+
+
 def test_the_log_ends_and_refuses_seats():
     ring = Candidates(1)
     view = ring.node(ring.holder()).view
     (range_,) = view.ranges.values()
     forced, _ = carry_out(view, ForceRanges(((range_.id, range_.generation, 1),)))
-    assert (forced.seat.number, forced.seat.node) == (2, 0)
+    assert (len(view.seats), len(forced.seats)) == (1, 0)
     assert carry_out(view, LeaveSeat(0))[0] is view
     with pytest.raises(InvalidRequest, match="another node has taken over"):
         carry_out(view, TakeSeat(1, 0, 7, 1))

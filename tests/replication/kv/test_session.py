@@ -24,7 +24,6 @@ from ourodb.replication.kv.messages.protocol import (
     MOMENT,
     NO_WAIT,
     OK,
-    PROPOSED,
     REQUEST,
     SCAN,
     TOO_LARGE,
@@ -32,6 +31,7 @@ from ourodb.replication.kv.messages.protocol import (
     UPDATE,
     encode_request,
 )
+from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
 
 
 @pytest.fixture
@@ -81,7 +81,7 @@ def test_a_wrong_request_gets_an_error_and_writes_nothing(
     for verb, cells, fields in (
         (0, [], {}),
         (GET, [None], {}),
-        (GET, [key(1)], {"moment": PROPOSED - 1}),
+        (GET, [key(1)], {"moment": 1 << 61}),
         (SCAN, [key(1)], {}),
         (SCAN, [key(1), key(3), key(2), key(4)], {}),
         (LOCK, [key(1)], {"mode": UPDATE + 1}),
@@ -99,7 +99,7 @@ def test_a_wrong_request_gets_an_error_and_writes_nothing(
         assert client.ask(verb, cells, **fields).status == FAILED, (verb, cells)
     client.write(REQUEST.pack(REQUEST.size + 5, 99, COMMIT, 0, 0, 0, 0) + b"\0\0\0\2x")
     assert client.wait(99).status == FAILED
-    assert client.scan(b"", b"\xff") == []
+    assert [found for found, _ in client.scan(b"", b"\xff")] == [CEILING_KEY]
 
 
 def test_keys_and_values_may_reach_their_bounds(ring: Seated) -> None:

@@ -71,7 +71,7 @@ def test_a_poll_reads_only_the_spaces_that_other_servers_have_changed_much(
 ) -> None:
     monkeypatch.setattr(limits, "GATEWAY_SCAN_KEYS_MAX", 50)
     ring = Serving(3)
-    ring.let_all_serve(0, 1)
+    ring.serve_on(0, 1)
     poller, writer = ring.at(0).connect(), ring.at(1).connect()
 
     def poll() -> tuple[int, int]:

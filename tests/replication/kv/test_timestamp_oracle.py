@@ -34,9 +34,7 @@ from ourodb.replication.kv.messages.protocol import (
     DISK_FULL,
     GET,
     GIVE_UP,
-    MOMENT,
     OK,
-    PROPOSED,
     UNLOCK,
 )
 from ourodb.replication.kv.messages.read_messages import NEW_TIME, Question, TimestampRequest
@@ -205,9 +203,10 @@ def test_a_commit_takes_no_timestamp_request_that_left_before_its_intents(far: S
     assert second.wait(number).moment > moment
 
 
-def test_ceilings_cost_entries_by_the_time_and_moments_cost_none(far: Seated) -> None:
+def test_ceilings_cost_entries_by_the_time_and_moments_below_one_cost_none(far: Seated) -> None:
     client, oracle = far.connect(), far.replica(3, CEILING_KEY)
     far.run_for(1)
+    client.moment()
     before = oracle.applied
     client.moment()
     assert oracle.applied == before
@@ -256,24 +255,7 @@ def test_a_client_that_gave_up_sees_its_commit_though_the_oracle_is_fast(far: Se
     far.machines[3].jump(AHEAD_US)
     number = held_commit(far, client, {A: NEW})
     client.send(UNLOCK, flags=GIVE_UP)
-    reading = again.send(GET, [A], moment=PROPOSED + far.machines[0].clock.wall_us())
+    reading = again.send(GET, [A])
     far.run_for(0.1)
     far.let_in()
     assert (client.wait(number).status, again.wait(reading).cells) == (OK, [NEW])
-
-
-def test_a_moment_tells_which_proposals_the_gateway_would_move(far: Seated) -> None:
-    """A backend that shares another's timestamp request keeps its own proposal, unless that is below this time."""
-    client, other = holder(far, A), far.connect()
-
-    def least_proposal_us() -> int:
-        return int.from_bytes(other.ok(MOMENT).cells[1], "big")
-
-    assert least_proposal_us() == other.ok(MOMENT, moment=PROPOSED + 1).moment
-    far.machines[3].jump(AHEAD_US)
-    number = held_commit(far, client, {A: NEW})
-    client.send(UNLOCK, flags=GIVE_UP)
-    far.run_for(0.1)
-    least_us = least_proposal_us()
-    far.let_in()
-    assert client.wait(number).moment <= least_us == other.ok(MOMENT, moment=PROPOSED + least_us).moment

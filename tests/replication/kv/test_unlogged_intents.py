@@ -39,7 +39,6 @@ from ourodb.replication.kv.messages.protocol import (
     NO_KEY_UPDATE,
     NO_WAIT,
     OK,
-    PROPOSED,
     SCAN,
 )
 from ourodb.replication.kv.messages.read_messages import ELSEWHERE, decode_question
@@ -79,7 +78,7 @@ def test_the_answer_with_a_newest_value_covers_its_commit(far: Seated) -> None:
     client = holder(far, A)
     far.machines[3].jump(AHEAD_US)
     at_us = client.commit({A: NEW})
-    assert at_us <= far.connect().ok(GET, [A], moment=NEWEST).moment < PROPOSED
+    assert at_us <= far.connect().ok(GET, [A], moment=NEWEST).moment < NEWEST
 
 
 def test_a_read_waits_for_a_slow_commit_and_does_not_undo_it(far: Seated) -> None:
@@ -208,9 +207,10 @@ def test_a_leader_that_has_stepped_down_answers_no_late_read_of_its_era(far: Sea
     client, reader, answers = holder(far, A), far.connect(), []
     assert reader.get(A) == [OLD]
     number = held_commit(far, client, {A: NEW})
+    moment = reader.moment()
     far.fate = lambda message: HOLD if (message.verb, message.receiver) == (Verb.SEAT_READ, 1) else PASS
     deciding, far.held = far.held, []
-    reader.send(GET, [A])
+    reader.send(GET, [A], moment=moment)
     far.until(lambda: far.held)
     question, far.held = decode_question(far.held[0][0].body), deciding
     far.fate = lambda message: LOSE if (message.verb, message.receiver) == (Verb.COPY, 1) else PASS

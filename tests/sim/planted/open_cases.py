@@ -12,7 +12,6 @@ import pytest
 from tests.replication.kv.locking import far_ranges, many_ranges, trust_own_clocks, two_ranges
 from tests.sim.planted.hunt import Mistake, Words, hunt
 
-from ourodb.cluster.gossip.features import RELEASE_4
 from ourodb.cql.schema.model import GLOBAL
 from ourodb.sim import ouro, run
 from ourodb.sim.workloads.open_transactions import servers, workload
@@ -90,7 +89,6 @@ def fail_schedule(mistake: Mistake, schedule: Callable[..., None], monkeypatch: 
     fixtures = {
         "ring": two_ranges,
         "far": far_ranges,
-        "held": partial(far_ranges, holds_upgrade=True, held_level=RELEASE_4),
         "many": many_ranges,
         "monkeypatch": lambda: monkeypatch,
     }
@@ -102,11 +100,11 @@ def fail_schedule(mistake: Mistake, schedule: Callable[..., None], monkeypatch: 
     assert found.traceback[-1].name.startswith("test_"), "a step on the way has failed, not a check"
 
 
-def hunt_case(case: Case, workload_name: str = "open") -> None:
+def hunt_case(case: Case) -> None:
     hunt(
         case.mistake,
         case.telling,
-        workload_name,
+        "open",
         case.faults,
         circumstances=prepared(case.setting, case.circumstances),
         side_effects=case.side_effects,

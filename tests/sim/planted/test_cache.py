@@ -43,7 +43,7 @@ NESTED = replace(FAMILIES, nests_one_in=1)
 
 
 def looked_before_the_moment(right: Any, self: Backend, spans: list[Span]) -> Script[Any]:
-    found = self.cache.read(spans, self._moment or self._heard_us())
+    found = self.cache.read(spans, self._moment or self.server.applied_us)
     if self._moment == NEW:
         yield self.think()
         yield from self.take_moment()
@@ -105,7 +105,7 @@ def locked_with_cached_values(patch: pytest.MonkeyPatch) -> None:
     lock = Backend.lock
 
     def wrong(self: Backend, mode: int, *keys: bytes, **options: Any) -> Script[Any]:
-        hits, _ = self.cache.read(list(map(span_of, keys)), self._heard_us())
+        hits, _ = self.cache.read(list(map(span_of, keys)), self.server.applied_us)
         rows = yield from lock(self, mode, *keys, **options)
         return [columns_of(hits.get(key)) or row for key, row in zip(keys, rows, strict=True)]
 
@@ -123,7 +123,11 @@ def with_readers_at_old_seats(patch: pytest.MonkeyPatch) -> None:
     """Backends go on for a while after their seat has ended."""
     with_many_readers(patch)
     around(
-        Servers, "serves", lambda right, self, seat: right(self, seat) or seat in list(self.heard_us)[-2:]
+        Servers,
+        "serves",
+        lambda right, self, seat: (
+            right(self, seat) or seat >= max(each.seat for each in self.gateways.values()) - 3
+        ),
     )(patch)
 
 
@@ -173,7 +177,7 @@ def with_spaces_known_as_empty(patch: pytest.MonkeyPatch) -> None:
     def load(right: Any, self: Backend, rows: Any) -> Script[None]:
         if not self._loaded:
             space = min(rows)[:SPACE_BYTES]
-            self.cache.fill((space, space + AFTER_ALL), {}, self._heard_us())
+            self.cache.fill((space, space + AFTER_ALL), {}, self.server.applied_us)
         yield from right(self, rows)
 
     around(Backend, "load", load)(patch)

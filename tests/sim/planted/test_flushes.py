@@ -168,7 +168,7 @@ IN_BLOCKS: dict[str, tuple[Mistake, Callable[..., None]]] = {
         around(
             FlushedIntents, "note_singles", lambda right, self, first, has_values: right(self, first, False)
         ),
-        partial(blocks.test_a_transaction_spans_the_arrival_of_blocks, upheaval="split"),
+        partial(blocks.test_single_values_commit_beside_blocks, upheaval="split"),
     ),
     "a follower waits for the resolution of locks": (
         around(

@@ -45,9 +45,8 @@ from tests.sim.planted.open_cases import (
 )
 
 from ourodb.base import limits
-from ourodb.cluster.gossip.features import RELEASE_4
 from ourodb.cluster.metadata import seat_rules
-from ourodb.replication.kv.gateway import commit, step_sender
+from ourodb.replication.kv.gateway import step_sender
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.commit import Commit, CommitState
 from ourodb.replication.kv.gateway.gateway import SeatGateway
@@ -111,11 +110,6 @@ def asked_at_a_follower(right: Any, self: SeatRequest) -> None:
         self._ask(self._client.peers.me)
     else:
         right(self)
-
-
-def opened_at_the_wall_clock(right: Any, self: Candidate, gateway: SeatGateway) -> None:
-    gateway._ranges.clock._now_us = 0
-    right(self, gateway)
 
 
 def intents_only_for_writes(right: Any, granted: GrantedStep) -> Any:
@@ -239,10 +233,6 @@ def late(setting: Setting, one_in: int = 4) -> Setting:
     return replace(setting, late_one_in=one_in)
 
 
-def without_oracle(setting: Setting) -> Setting:
-    return replace(setting, held_ms=3_600_000, held_level=RELEASE_4)
-
-
 CASES = {
     # The clock
     "a commit doesn't carry the clock": Case(
@@ -255,24 +245,11 @@ CASES = {
         BANK,
         side_effects=MONEY,
     ),
-    "a commit without an oracle doesn't carry the clock": Case(
-        around(Commit, "_decide", lambda right, self, at_us, locks: right(self, 1, locks)),
-        STALE,
-        without_oracle(BANK),
-        side_effects=SHARED,
-    ),
     "the clock hears nothing": Case(
         always(SeatClock, "hear"), STALE, BANK, side_effects=(MONEY, OUT_OF_ORDER)
     ),
     "the clock doesn't hear intents": Case(
         unheard(steps.PREPARE), STALE, NAMES, with_slow_commits, side_effects=INDEX, first=3
-    ),
-    "a seat begins at its wall clock": Case(
-        around(Candidate, "_on_gateway_opened", opened_at_the_wall_clock),
-        STALE,
-        under(without_oracle(LISTS), "usurp"),
-        seconds=2,
-        side_effects=CYCLE,
     ),
     # Reads
     "a get ignores unlogged intents": Case(always(RowLocks, "hides", False), STALE, LISTS, with_slow_commits),
@@ -311,7 +288,7 @@ CASES = {
     "a leader serves an old seat": Case(
         always(LeaderStep, "is_deposed", False),
         (*STALE, *SHARED, "had left"),
-        under(without_oracle(LISTS), "usurp"),
+        under(LISTS, "usurp"),
         with_seats_that_linger,
         2,
         side_effects=CYCLE,
@@ -324,7 +301,7 @@ CASES = {
         seconds=1,
     ),
     "a seat gets a second gateway": Case(
-        around(Candidate, "_has_won", lambda right, self: self._metadata.view.seat.node == self._peers.me),
+        around(Candidate, "_has_won", lambda right, self: self._seat.node == self._peers.me),
         (*STALE, *SHARED, STUCK, "records", "had left"),
         replace(late(LISTS), leaves_one_in=10),
         seconds=1,
@@ -420,10 +397,6 @@ def test_seeds_find_mistakes(name: str) -> None:
 
 
 TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
-    "the clock doesn't hear locks": (
-        unheard(steps.LOCK),
-        test_clock.test_a_commit_is_later_than_what_its_locks_have_seen,
-    ),
     "the clock doesn't hear loads": (unheard(steps.LOAD), test_clock.test_a_commit_is_later_than_its_loads),
     "a moment isn't confirmed": (
         around(
@@ -480,7 +453,7 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
         test_commit.test_a_commit_passes_the_intent_of_another_that_shares_its_lock,
     ),
     "a commit that was given up is tried again": (
-        always(commit.Attempts, "give_up"),
+        always(SessionWrites, "give_up_commit"),
         partial(
             test_lost_range.test_rows_that_are_missing_after_a_client_gave_up_never_come, step=steps.INTEND
         ),

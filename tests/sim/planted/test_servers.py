@@ -1,4 +1,4 @@
-"""One mistake for each rule of many seats, which a schedule has to find, or the workload ``open-all``.
+"""One mistake for each rule of many seats, which a schedule has to find, or the workload ``open``.
 
 If this fails, that schedule or the workload no longer meets the situation that its rule is for.
 """
@@ -55,7 +55,7 @@ from ourodb.replication.kv.gateway.commit import Commit
 from ourodb.replication.kv.gateway.gateway import SeatGateway
 from ourodb.replication.kv.gateway.holders import Holders
 from ourodb.replication.kv.gateway.leaders import Leaders
-from ourodb.replication.kv.gateway.many_servers import ManyServers
+from ourodb.replication.kv.gateway.moments import Moments
 from ourodb.replication.kv.gateway.oracle_client import OracleClient
 from ourodb.replication.kv.gateway.quorum_checks import QuorumCheck
 from ourodb.replication.kv.gateway.records import Records
@@ -74,6 +74,7 @@ from ourodb.replication.kv.gateway.session_reads import ClientRead
 from ourodb.replication.kv.gateway.transaction import PendingLock, Transaction
 from ourodb.replication.kv.messages import invalidations, steps
 from ourodb.replication.kv.messages.invalidations import InvalidationLog
+from ourodb.replication.kv.messages.protocol import MOMENT
 from ourodb.replication.kv.messages.read_messages import NEW_ERA, NEW_TIME, ReadReply
 from ourodb.replication.kv.messages.server_messages import GONE, HOLDING
 from ourodb.replication.kv.replica import counters, read_server
@@ -129,7 +130,13 @@ def given_at_the_last_time(
 
 
 def read_at_the_last_moment(right: Any, self: ClientRead) -> None:
-    self._request.moment = self._request.moment or self._context.serving.moment_us
+    self._request.moment = self._request.moment or self._context.oracle.moments.moment_us
+    right(self)
+
+
+def answered_without_catching_up(right: Any, self: ClientRead) -> None:
+    if self._request.verb == MOMENT:
+        self._request.moment = min(self._request.moment, self._context.oracle.moments.moment_us)
     right(self)
 
 
@@ -259,7 +266,7 @@ ONLY_OWN_SINCE = around(
     OracleClient,
     "_make_request",
     lambda right, self, range_: msgspec.structs.replace(
-        right(self, range_), since_us=self._serving.invalidations_since_us()
+        right(self, range_), since_us=self.moments.invalidations_since_us()
     ),
 )
 NO_HOLD = always(TimestampOracle, "hold")
@@ -273,11 +280,11 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     # Seats
     "seats outlast a choice": (
         around(seat_rules, "chosen", lambda right, view, command: replace(view, all_serve=command.all_serve)),
-        seats.test_a_choice_ends_all_seats_unless_it_changes_nothing,
+        seats.test_a_choice_in_an_old_log_ends_all_seats_unless_it_changes_nothing,
     ),
     "the same choice ends the seats": (
         around(seat_rules, "chosen", lambda right, view, command: right(seat_rules.ended(view), command)),
-        seats.test_a_choice_ends_all_seats_unless_it_changes_nothing,
+        seats.test_a_choice_in_an_old_log_ends_all_seats_unless_it_changes_nothing,
     ),
     "a snapshot lacks the seats": (
         around(snapshot, "encode_view", lambda right, view: right(replace(view, seats={}))),
@@ -305,7 +312,7 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
             "chosen",
             lambda right, view, command: right(replace(view, feature_level=RELEASE_5), command),
         ),
-        seats.test_all_serve_only_after_the_upgrade,
+        seats.test_in_an_old_log_all_serve_only_after_the_upgrade,
     ),
     "an ended seat stands": (
         every_seat_stands,
@@ -385,8 +392,8 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
         invalidation.test_a_commit_that_fails_after_its_timestamp_request_sends_no_values,
     ),
     "a new server takes earlier values": (
-        setting_first(ManyServers, "note_timestamp", moment_us=2),
-        invalidation.test_a_new_server_takes_no_values_that_a_lone_server_has_outdated,
+        setting_first(Moments, "note_timestamp", moment_us=2),
+        invalidation.test_a_new_server_takes_no_values_that_were_outdated_silently,
     ),
     "the oracle counts its invalidations as told": (
         around(InvalidationLog, "since", told_only_once),
@@ -444,7 +451,7 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
         invalidation.test_a_server_catches_up_with_a_lock_and_asks_the_oracle_only_if_it_must,
     ),
     "a gateway doesn't request a timestamp to catch up": (
-        always(ManyServers, "lacks_moment", False),
+        around(ClientRead, "start", answered_without_catching_up),
         invalidation.test_a_server_catches_up_with_a_lock_and_asks_the_oracle_only_if_it_must,
     ),
     "moments stay at the ceiling": (
@@ -763,7 +770,7 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     # Extra gateways
     "an extra gateway keeps its own era": (
         around(
-            ManyServers,
+            Moments,
             "adopt_timestamp",
             lambda right, self, at_us, era: right(self, at_us, self._clock.era),
         ),
@@ -801,23 +808,20 @@ def confirmed_after_a_lock(right: Any, self: Backend, *given: Any) -> Any:
     return answer
 
 
-def of_all(**fields: object) -> Mistake:
-    """The circumstance that sets these fields of the setting, while all nodes serve."""
+def with_setting(**fields: object) -> Mistake:
+    """The circumstance that sets these fields of the setting."""
 
     def prepare(patch: pytest.MonkeyPatch) -> None:
         with_short_delays(patch)
-        patch.setattr(
-            workload,
-            "draw_setting_for_all",
-            lambda chance: replace(workload.draw_setting(chance), all_serve=True, **fields),
-        )
+        draw = workload.draw_setting
+        patch.setattr(workload, "draw_setting", lambda chance: replace(draw(chance), **fields))
 
     return prepare
 
 
-CACHED = of_all(cache_parts_max=32)
-CHANGING = of_all(entries_one_in=1)
-COUNTING = of_all(counts=True)
+CACHED = with_setting(cache_parts_max=32)
+CHANGING = with_setting(entries_one_in=1)
+COUNTING = with_setting(counts=True)
 HEAD = "a head is not of its moment"
 
 
@@ -852,21 +856,25 @@ CASES = {
     "a new oracle lacks no invalidation": Case(NO_FLOOR, STALE, under(LISTS, "depose"), CACHED, 2, first=4),
     "a lock lacks its values' time": Case(NO_TIME_OF_LOCKS, "behind its lock", BANK, CHANGING),
     "a nested query needs no timestamp request after a lock": Case(
-        around(Backend, "_lock", confirmed_after_a_lock), "an orphan", FAMILIES, of_all(nests_one_in=1), 1
+        around(Backend, "_lock", confirmed_after_a_lock),
+        "an orphan",
+        FAMILIES,
+        with_setting(nests_one_in=1),
+        1,
     ),
     "timestamp requests pass the head's entry": Case(NO_HOLD, HEAD, BANK, CHANGING),
     "an origin waits for no adoption": Case(NO_WAIT_FOR_ADOPTION, "lack an entry", BANK, CHANGING),
-    "an entry lacks the states": Case(NO_STATES, (LOADED, "isn't cleared"), SPACES, of_all()),
+    "an entry lacks the states": Case(NO_STATES, (LOADED, "isn't cleared"), SPACES),
     "any ticket gives numbers back": Case(any_ticket_will_do, "given twice", BANK, COUNTING),
     "a count passes its ceiling": Case(
         always(Counter, "covered", 1 << 60), "given twice", under(BANK, "depose"), COUNTING, 1
     ),
     "a request doesn't wait for the named head": Case(
-        NO_WAIT_FOR_HEAD, LOADED, SPACES, of_all(extras_one_in=1)
+        NO_WAIT_FOR_HEAD, LOADED, SPACES, with_setting(extras_one_in=1)
     ),
 }
 
 
 @pytest.mark.parametrize("name", CASES)
 def test_seeds_find_mistakes(name: str) -> None:
-    hunt_case(CASES[name], "open-all")
+    hunt_case(CASES[name])

@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 from tests.replication.kv import (
     test_eras,
-    test_held_upgrade,
     test_timestamp_oracle,
     test_unlogged_intents,
 )
@@ -21,7 +20,6 @@ from tests.sim.planted.hunt import Mistake
 from tests.sim.planted.open_cases import always, around, fail_schedule
 
 from ourodb.cluster.raft.raft import Raft
-from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.commit import Commit
 from ourodb.replication.kv.gateway.leaders import Leaders
 from ourodb.replication.kv.gateway.oracle_client import OracleClient
@@ -62,7 +60,9 @@ def joined_to_the_timestamp_under_way(
 
 def with_the_first_time(patch: pytest.MonkeyPatch) -> None:
     around(
-        Commit, "_decide", lambda right, self, at_us, locks: right(self, self._attempts.at_us or at_us, locks)
+        Commit,
+        "_decide",
+        lambda right, self, at_us, locks: right(self, vars(self._attempts).setdefault("at_us", at_us), locks),
     )(patch)
 
 
@@ -161,18 +161,6 @@ CASES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "a commit takes the timestamp request under way": (
         around(OracleClient, "ask", joined_to_the_timestamp_under_way),
         test_timestamp_oracle.test_a_commit_takes_no_timestamp_request_that_left_before_its_intents,
-    ),
-    "a proposal stays before a commit that was given up": (
-        always(SeatClock, "skip"),
-        test_timestamp_oracle.test_a_client_that_gave_up_sees_its_commit_though_the_oracle_is_fast,
-    ),
-    "a shared timestamp request serves a proposal before a commit that was given up": (
-        fixed(SeatClock, "least_proposal_us", lambda self: self.opened_us),
-        test_timestamp_oracle.test_a_moment_tells_which_proposals_the_gateway_would_move,
-    ),
-    "a shared timestamp request serves a proposal before the seat": (
-        fixed(SeatClock, "least_proposal_us", lambda self: self._skipped_us[1]),
-        test_timestamp_oracle.test_a_moment_tells_which_proposals_the_gateway_would_move,
     ),
     "a new leader begins no era": (
         always(Leaders, "_needs_era", False),
@@ -274,16 +262,6 @@ CASES: dict[str, tuple[Mistake, Callable[..., None]]] = {
         partial(
             test_unlogged_intents.test_no_commit_lands_before_a_moment_that_a_backup_has_copied, splits=True
         ),
-    ),
-    "without an era a leader needs no confirmation": (
-        around(SeatReadServer, "_may_answer", lambda right, self, replica, *given: replica.may_grant),
-        partial(test_held_upgrade.test_a_leader_that_was_deposed_before_any_era_answers_no_read, rises=False),
-    ),
-    "locks from before the first era are good": (
-        around(
-            Commit, "_may_have_lost_locks", lambda right, self, era: self._handle.era and right(self, era)
-        ),
-        test_held_upgrade.test_locks_from_before_the_rise_count_only_if_they_have_lasted,
     ),
 }
 

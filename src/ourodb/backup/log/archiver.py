@@ -52,7 +52,7 @@ class Request(msgspec.Struct, frozen=True):
     Attributes:
         since_us, checked_us: the ``since_us`` and ``archived_us`` of the metadata log's ``ChangeLog``.
         continues: the schedule has succeeded before, so the target must have backups.
-        all_serve, clock_steps, mode_epoch: for the segments' heads.
+        clock_steps, mode_epoch: for the segments' heads.
         is_fenced: no client can commit any more.
     """
 
@@ -63,7 +63,6 @@ class Request(msgspec.Struct, frozen=True):
     checked_us: int = 0
     recipients: tuple[str, ...] = ()
     continues: bool = False
-    all_serve: bool = False
     clock_steps: Timeline = NO_STEPS
     mode_epoch: int = 0
     is_fenced: bool = False
@@ -238,7 +237,7 @@ class Archiver:
             self._position_us,
             end.at_us,
             feature_level=end.feature_level,
-            all_serve=request.all_serve,
+            all_serve=True,
             postgres_format=end.postgres_format,
             seat=end.seat,
             clock_steps=request.clock_steps,

@@ -50,7 +50,7 @@ class Head(msgspec.Struct, frozen=True):
     """What a segment says of itself, and of its cluster at its end.
 
     Attributes:
-        all_serve: every node may run PostgreSQL.
+        all_serve: false if a cluster of 0.6.0 has written it with one server, whose DDL a standby can't replay.
         postgres_format: of PostgreSQL's data.
         seat: the highest number that a seat has had.
         clock_steps: by which a time names a timestamp.

@@ -80,6 +80,4 @@ def announce(node: Member, timeline: str, archived_us: int, error: str) -> None:
 
 def archiver_node(view: ClusterView) -> NodeId:
     """The node of the PostgreSQL server with the lowest seat; NOBODY if there is no server."""
-    if not view.all_serve:
-        return view.seat.node
     return next((seat.node for seat in view.seats.values() if not seat.server), NOBODY)

@@ -53,7 +53,6 @@ class _Task(NamedTuple):
     timeline: str
     gateway: Gateway
     scheduled_us: int
-    all_serve: bool
     clock_steps: Timeline
     is_fenced: bool
 
@@ -108,7 +107,7 @@ class LogSupervisor:
         # The end mark's timestamp must be of a seat that began after the fence.
         if (is_fenced := view.standby is not None) and gateway.seat not in view.seats:
             return None
-        return _Task(timeline, gateway, schedule.since_us, view.all_serve, view.timeline, is_fenced)
+        return _Task(timeline, gateway, schedule.since_us, view.timeline, is_fenced)
 
     def _end_job(self) -> None:
         if self._job is not None:
@@ -150,7 +149,6 @@ class LogSupervisor:
             change_log.archived_us,
             schedule.recipients,
             continues=schedule.last_us > 0,
-            all_serve=task.all_serve,
             clock_steps=task.clock_steps,
             mode_epoch=self._node.view.mode_epoch,
             is_fenced=task.is_fenced,

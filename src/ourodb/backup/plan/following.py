@@ -11,6 +11,7 @@ from ourodb.backup.plan.options import RestoreError, RestoreOptions
 from ourodb.backup.plan.search import RestorePoint, find
 from ourodb.backup.targets.target import Target
 from ourodb.cluster.metadata.restore_state import Follow
+from ourodb.cluster.metadata.seat_rules import had_one_server
 from ourodb.config import expanded
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import StoreDamaged
@@ -52,10 +53,10 @@ def _follow(point: RestorePoint, options: RestoreOptions, target: Target) -> Fol
         )
     primary = saved.view if log is None else log.head
     # Only then does a change of the catalog have an entry, from which the standby's servers learn of it.
-    if not primary.all_serve:
+    if had_one_server(saved.view) if log is None else not log.head.all_serve:
         raise RestoreError(
             "only one node of the primary served PostgreSQL at that moment, and a standby cluster can't follow that;"
-            " run ouro servers all on the primary, and try again"
+            " upgrade the primary, and try again after its next backup"
         )
     address = target.address if target.has_scheme else f"file://{target.address}"
     return Follow(address, timeline, _key_file(options), primary.mode_epoch)

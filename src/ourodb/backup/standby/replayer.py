@@ -273,7 +273,7 @@ class Replayer:
         if not head.all_serve or position.mode_epoch not in (None, head.mode_epoch):
             raise StoreError(
                 f"the primary has run with one server after {since}, and its change log lacks the DDL of that time;"
-                f" run ouro servers all there, and after its next backup {RESTORE_AGAIN}"
+                f" upgrade the primary, and after its next backup {RESTORE_AGAIN}"
             )
         if head.feature_level > level or head.postgres_format > self._postgres_format:
             raise StoreError(

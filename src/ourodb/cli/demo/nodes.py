@@ -44,7 +44,6 @@ def free_layout(*, postgres: bool = False) -> Iterator[RingPlan]:
             needed.append(DEFAULT_POSTGRES_PORT + offset)
             # Without a password, every user of the machine could run programs as this one.
             options += [f"--postgres={needed[-1]}", f"--postgres-password={secrets.token_hex(8)}"]
-            options.append("--postgres-servers=all")
         plan = spread(3, ports=ports, options=options)
         with socket.socket(socket.AF_UNIX) as claim:
             try:

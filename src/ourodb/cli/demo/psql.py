@@ -51,7 +51,7 @@ This is psql. Type any SQL, or:
   :restart   start the killed node again
   \\q         leave
 """
-END: Final = "The tour is over. For a cluster that stays: ouro up --postgres-servers all"
+END: Final = "The tour is over. For a cluster that stays: ouro up --postgres"
 
 
 def demo_at_psql(*, yes: bool) -> int:

@@ -34,10 +34,6 @@ def next_steps(found: Sequence[RestorePoint], here: Settings, options: RestoreOp
     saved = newest_of(found).view
     if not whole or saved.cluster_id == here.cluster_id:
         return steps
-    all_served = next((one.log.head.all_serve for one in found if one.log is not None), saved.all_serve)
-    if POSTGRES_KEYSPACE in whole and all_served and not here.all_serve:
-        text = "All nodes of the old cluster served PostgreSQL, and here only one does. To let all serve"
-        steps.append(NextStep(text=text, command="ouro servers all"))
     if (schedule := saved.backups.schedule) is not None and not here.has_schedule and not options.follow:
         text = (
             "The old cluster had a schedule of backups, and this one has none. If the old one is gone for good, take"

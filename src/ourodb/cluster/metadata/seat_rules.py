@@ -1,9 +1,12 @@
 """The part of the metadata state machine that gives out the seats, and creates their keyspace.
 
-A node names the seat that it succeeds, so of several that ask at once one wins. While all serve, it succeeds only
-its own, and a server's seat and its extra seats end together. The log ends a seat by itself in the entry that may take
-back what its gateway has heard: one that forces a range of the keyspace, or begins its restore. Stored keys have seat
-numbers in them, so a restore also lifts the number above the backup's.
+Each node may have one seat. It names its own that the new one succeeds, and a server's seat and its extra seats end
+together. The log ends a seat by itself in the entry that may take back what its gateway has heard: one that forces a
+range of the keyspace, or begins its restore. Stored keys have seat numbers in them, so a restore also lifts the number
+above the backup's.
+
+Up to 0.6.0 a cluster could have one seat for all its nodes, in ``view.seat``. Its entries must replay as they first
+did, so these rules keep that case, while ``view.all_serve`` is false. ``with_all_serving`` ends it for good.
 """
 
 from __future__ import annotations
@@ -55,9 +58,9 @@ ONLY_WHOLE: Final = (
 )
 
 
-def obstacle(view: ClusterView, all_serve: bool = False) -> str:
-    """Why no node can take the seat now; empty if one can. ``all_serve`` is as in ``TakeSeat``."""
-    if not view.supports(features.MANY_SERVERS_AT_START if all_serve else features.POSTGRES):
+def obstacle(view: ClusterView) -> str:
+    """Why no node can take a seat now; empty if one can."""
+    if not view.supports(features.POSTGRES):
         return UNFINISHED
     run = view.restores.run
     if run is not None and any(source.keyspace == POSTGRES_KEYSPACE for source in run.keyspaces):
@@ -110,8 +113,28 @@ def chosen(view: ClusterView, command: ChooseServers) -> ClusterView:
         )
     if view.all_serve == command.all_serve:
         return view
+    return _switched(view)
+
+
+def with_all_serving(view: ClusterView) -> ClusterView:
+    """The view in which each node may have a seat, and the cluster's only one has ended; unchanged if all may already.
+
+    A cluster that has never had a seat gets no number either. It still needs the mark: a restore lifts the number
+    without giving a seat, and ``taken`` sets the mark only at the number 0.
+    """
+    if view.all_serve:
+        return view
+    return _switched(view) if view.seat.number else replace(view, all_serve=True)
+
+
+def _switched(view: ClusterView) -> ClusterView:
     mode_epoch = view.epoch + 1 if view.supports(features.CHANGE_LOG) else 0
-    return replace(ended(view), all_serve=command.all_serve, mode_epoch=mode_epoch)
+    return replace(ended(view), all_serve=not view.all_serve, mode_epoch=mode_epoch)
+
+
+def had_one_server(saved: ClusterView) -> bool:
+    """Whether a backup's view is that of a cluster with one server, whose DDL left no entries in the catalog's log."""
+    return not saved.all_serve
 
 
 def ended(view: ClusterView, above: int = 0) -> ClusterView:

@@ -5,12 +5,12 @@
 The metadata log gives each server a *seat* (``seat``): a registration whose number is a fencing token. PostgreSQL's
 keyspace has one table, which maps keys to values (``storage.records.key_values``). The seat's node runs the
 ``gateway``, and each client has a ``session`` there (``protocol``, ``requests``). Every message to a replica names the
-seat, and a replica that knows a later one refuses it. A client keeps its writes until its commit.
+seat, and a replica that knows of its end refuses it. A client keeps its writes until its commit.
 
-The cluster runs one such server, or one on each node; ``serving_mode`` is the interface to what differs.
+Table locks, DDL and all else that the servers share beside the rows are in ``gateway.servers``.
 
-**Time** comes from the ``timestamp_oracle``, which the gateway asks with ``oracle_client``. Its ``clock`` then gives
-the *moments*, or read timestamps. A read takes no lock; it goes to the leader, and waits for the earlier intents on its
+**Time** comes from the ``timestamp_oracle``, which the gateway asks with ``oracle_client``. Its answers are also the
+``moments``, or read timestamps. A read takes no lock; it goes to the leader, and waits for the earlier intents on its
 keys (``reads``, ``read_server``).
 
 **Locks** are in the memory of the ranges' leaders (``ranges.replica.row_locks``), while the gateway's heartbeats list

@@ -19,10 +19,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ourodb.base import limits
 from ourodb.base.ports import Address, NodeId
-from ourodb.cluster.gossip import features
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
-from ourodb.postgres.mode import mode_of
 from ourodb.postgres.status import SERVING, candidates
 from ourodb.replication.calls import Calls
 from ourodb.replication.consistency import quorum
@@ -34,7 +32,7 @@ if TYPE_CHECKING:
     from aiohttp import web
 
 READINESS: Final = "readiness"
-"""The call that returns a process's own ``Reason``s. Releases before 0.5.0 refuse it."""
+"""The call that returns a process's own ``Reason``s."""
 
 
 class Reason(NamedTuple):
@@ -51,6 +49,7 @@ class Reason(NamedTuple):
 STOPPING: Final = Reason("the node is stopping")
 JOINING: Final = Reason("the node hasn't finished joining", awaits_peers=True)
 """It serves clients, but the cluster can't count on its replicas yet."""
+NO_SERVER: Final = Reason("PostgreSQL doesn't serve on this node")
 CORE_MISSING: Final = Reason("another core of this node is down or starting")
 
 
@@ -70,8 +69,8 @@ class Readiness:
         self._lag = ReplicaLag(node, self._on_checked)
         self._is_stopping = False
         self._started_ms: int | None = None
-        self._served_ms: int | None = None
-        """When PostgreSQL was last seen to serve."""
+        self._has_served = False
+        """This node's PostgreSQL server has taken logins since the node's start."""
         self._answers: dict[NodeId, tuple[int, list[Reason]]] = {}
         """The generation and the last answer of each member that was asked."""
         calls.serve(READINESS, type(None), lambda _: self.own_reasons())
@@ -130,18 +129,15 @@ class Readiness:
 
     async def report_stopping(self) -> dict[str, list[NodeId]]:
         """Return the members that have begun to stop. Gossip shows them as up until they have drained."""
-        view = self._node.view
-        ids = list(view.members) if view.supports(features.NAMED_CALLS) else []
+        ids = list(self._node.view.members)
         answers = await asyncio.gather(*map(self._reasons_of, ids))
         return {"nodes": [id for id, reasons in zip(ids, answers, strict=True) if STOPPING in reasons]}
 
     def _reasons_of_own_server(self) -> list[Reason]:
         if self._is_stopping:
             return [STOPPING]
-        node = self._node
-        serves = any(one.id == node.peers.me and one.state == SERVING for one in candidates(node))
-        if not serves:
-            return [Reason("PostgreSQL doesn't serve on this node")]
+        if not self._observe_postgres():
+            return [NO_SERVER]
         # A server that is cut off runs on for a while, and its logins hang.
         return [Reason("the node doesn't reach most other nodes")] if self._is_in_minority() else []
 
@@ -150,23 +146,17 @@ class Readiness:
         return sum(bool(up.get(id)) for id in voters) < quorum(len(voters))
 
     def _reasons_of_postgres(self, *, has_waited: bool) -> list[Reason]:
-        node, now_ms = self._node, self._node.peers.now_ms()
-        # Below that level no server starts until the upgrade is finished, and the upgrade waits for this node.
-        if not node.config.postgres or not node.view.supports(features.POSTGRES) or self._observe_postgres():
+        node = self._node
+        if not node.config.postgres or self._observe_postgres():
             return []
-        mode = mode_of(node)
-        text = mode.outage()
-        if self._served_ms is None:
-            return [Reason(text, awaits_peers=has_waited and bool(node.seat.obstacle_to_next))]
-        is_failover = now_ms - self._served_ms < mode.tolerated_outage_ms()
-        return [] if is_failover else [Reason(text)]
+        awaits_peers = has_waited and not self._has_served and bool(node.seat.obstacle_to_next)
+        return [NO_SERVER._replace(awaits_peers=awaits_peers)]
 
     def _observe_postgres(self) -> bool:
-        """Note and return whether this node's server takes logins, or the cluster's if there is to be only one."""
+        """Note and return whether this node's server takes logins."""
         node = self._node
-        serves = not mode_of(node).outage()
-        if serves:
-            self._served_ms = node.peers.now_ms()
+        serves = any(one.id == node.peers.me and one.state == SERVING for one in candidates(node))
+        self._has_served |= serves
         return serves
 
     def _on_checked(self, behind: int) -> None:

@@ -1,11 +1,11 @@
 """Checks open transactions by their transcripts, whatever their values mean.
 
-- A read as of a moment shows exactly the commits up to it, and none of a seat that has succeeded its own.
+- A read as of a moment shows exactly the commits up to it.
 - A new moment, a newest read and a lock show every commit that a client knew of before.
 - No read shows a value of a transaction that was refused.
 - Two transactions that commit never hold a key in conflicting modes at once, and commit in the order of their locks.
 - A commit that its client has left doesn't take effect later.
-- While all nodes serve, a server catches up with each value that a lock has brought.
+- A server catches up with each value that a lock has brought.
 
 No two transactions write the same value. A commit without an answer has no known time, so any later read may show it.
 """
@@ -38,7 +38,7 @@ class Look:
         span: a scan says that these bounds have no other rows.
         is_lock: it shows a deletion by a move as an empty value.
         hold: the lock that it has kept.
-        adopted: after a lock, the last entry of the catalog's log that its server has; None with one server.
+        adopted: after a lock, the last entry of the catalog's log that its server has; else None.
     """
 
     rows: Rows
@@ -69,7 +69,6 @@ class Transcript:
         holds: those that no rollback has undone.
         committing_ns, ended_ns: when it sent its commit; when it heard the outcome, or lost its connection.
         at_us: the commit's time, if it was told one.
-        all_serve: other seats may stand beside its own.
         entry, behind: the entry of the catalog's log that it adds, and the open seats that lack it in the end.
         extra_seat: its gateway's, if that isn't its server's ``seat``.
         is_past_history: hours have passed, so the tombstones of earlier moves may be purged.
@@ -84,15 +83,10 @@ class Transcript:
     committing_ns: int = NEVER
     ended_ns: int = NEVER
     at_us: int = 0
-    all_serve: bool = False
     entry: int = 0
     behind: Sequence[int] = ()
     extra_seat: int = 0
     is_past_history: bool = False
-
-    def precedes(self, other: Transcript) -> bool:
-        """Whether its seat had ended before the other's began."""
-        return self.seat < other.seat and not (self.all_serve and other.all_serve)
 
     @property
     def has_sent_commit(self) -> bool:
@@ -135,7 +129,7 @@ class _Versions:
         where = f"{reader} between {look.asked_ns / 1e9:.6f} and {look.answered_ns / 1e9:.6f}"
         if look.moment:
             known = next((one for one in reversed(self._commits) if self._is_known(one, reader, look)), None)
-            if known is not None and (known.at_us > look.moment or reader.precedes(known)):
+            if known is not None and known.at_us > look.moment:
                 yield f"a moment is before the known {known}: {look.moment} for {where}"
         rows = look.rows
         if look.span is not None:
@@ -153,13 +147,13 @@ class _Versions:
         writers = self._writers.get(key, [])
         commits = [one for one in writers if one.outcome is Outcome.DONE]
         if look.moment:
-            due = [one for one in commits if one.at_us <= look.moment and not reader.precedes(one)]
+            due = [one for one in commits if one.at_us <= look.moment]
         else:
             due = [one for one in commits if self._is_known(one, reader, look)]
         last = due[-1] if due else None
         allowed = [None if last is None else last.writes[key]]
         for one in writers:
-            if one.committing_ns > look.answered_ns or (last is not None and one.precedes(last)):
+            if one.committing_ns > look.answered_ns:
                 continue
             if one.outcome is Outcome.UNKNOWN:
                 if self._is_late(one, reader, look, key, value):
@@ -181,8 +175,7 @@ class _Versions:
         if look.hold is not None and (reader.outcome is not Outcome.DONE or look.hold not in reader.holds):
             # Only the commit proves that neither the seat nor the leader was deposed.
             is_own = (writer.seat, writer.extra_seat) == (reader.seat, reader.extra_seat)
-            is_heard = is_own or writer.precedes(reader)
-            return is_heard and writer.ended_ns < look.asked_ns
+            return is_own and writer.ended_ns < look.asked_ns
         return self._known_ns[writer] < look.asked_ns
 
     def _is_late(
@@ -191,7 +184,8 @@ class _Versions:
         """Whether a read after a writer's end shows a value that this writer has replaced."""
         return (
             writer in self._known_ns
-            and (writer.precedes(reader) or (writer.seat == reader.seat and writer.ended_ns < look.asked_ns))
+            and writer.seat == reader.seat
+            and writer.ended_ns < look.asked_ns
             and any(hold.key == key and hold.value == value for hold in writer.holds if hold.value)
         )
 

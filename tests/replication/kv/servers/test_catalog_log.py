@@ -43,7 +43,7 @@ pytestmark = pytest.mark.slow
 def test_timestamp_requests_wait_for_the_heads_entry_and_name_it(many: Serving) -> None:
     """The reader's own replica confirms the timestamp oracle, so its timestamp request needs no follower."""
     writer = many.connect()
-    many.take_seat(1)
+    many.add_seat(1)
     reader = many.connect()
     committing = held_commit(many, writer, next_entry(writer))
     befall(many, HOLD, partial(is_from_oracle_to_follower, many))
@@ -132,7 +132,7 @@ def test_old_entries_go_and_a_server_that_needs_one_ends(many: Serving) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(limits, "CATALOG_ENTRY_SECONDS", 2)
         for index in (0, 4):
-            many.take_seat(index)
+            many.add_seat(index)
         client = many.connect()
         client.commit(next_entry(client))
         told(many.at(0).connect())

@@ -25,7 +25,7 @@ EXTRA = 1
 
 
 def add_extra(ring: Serving) -> Client:
-    ring.take_seat(EXTRA, ring.gateways[0].seat)
+    ring.add_seat(EXTRA, ring.gateways[0].seat)
     return ring.connect()
 
 
@@ -73,7 +73,7 @@ def test_a_late_timestamp_request_does_not_bring_an_earlier_era_back(many: Servi
     """A transaction that began in the later era would take a deposed leader's lock for a good one."""
     extra, oracle = add_extra(many), many.gateway._context.oracle
     at_us = name_new_moment(many.at(0).connect(), extra) + 1
-    oracle._serving.adopt_timestamp(at_us, 2)
+    oracle.moments.adopt_timestamp(at_us, 2)
     oracle._on_reply(ReadReply(DONE, last_us=at_us, era=1))
     assert oracle._ranges.clock.era == 2
 
@@ -109,7 +109,7 @@ def test_only_other_servers_adopt_an_extra_gateways_entry(many: Serving) -> None
 def test_an_idle_extra_gateway_follows_an_entry_before_that_is_deleted(many: Serving) -> None:
     with applied((("CATALOG_ENTRY_SECONDS", 4),)):
         for index in (0, 4):
-            many.take_seat(index)
+            many.add_seat(index)
         extra, first = add_extra(many), many.at(0).connect()
         commit_fates(first, {})
         told(first)

@@ -20,12 +20,10 @@ from tests.replication.kv.locking import (
 )
 from tests.replication.kv.servers.serving import befall
 
-from ourodb.cluster.gossip.features import RELEASE_6
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.gateway.step_sender import StepSender
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import (
-    FAILED,
     FIRST_FREE,
     IF_PRESENT,
     LOCK,
@@ -98,8 +96,3 @@ def test_a_row_that_turns_out_free_displaces_the_last_and_can_be_given_back():
     client.send(UNLOCK, [B])
     ring.run_for(0.1)
     assert [key for key in (A, B, C, D) if not is_free(ring, key)] == [A]
-
-
-def test_a_count_waits_for_the_upgrade():
-    client = two_ranges(holds_upgrade=True, held_level=RELEASE_6).connect()
-    assert client.wait(ask_first_free(client, 2, A, C)).status == FAILED

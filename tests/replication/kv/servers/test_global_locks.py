@@ -7,15 +7,12 @@ import random
 import pytest
 from tests.harness.seated import Client, Serving
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, TWICE, everything_passes
-from tests.replication.kv.locking import A, ask_lock, lock, many_ranges, waits
+from tests.replication.kv.locking import A, ask_lock, lock, waits
 from tests.replication.kv.servers.serving import Server, befall, is_notice, open_servers
 
 from ourodb.base import limits
 from ourodb.replication.kv.gateway.servers import deadlocks
-from ourodb.replication.kv.gateway.servers.global_locks import GlobalLocks
-from ourodb.replication.kv.gateway.servers.other_seats import Other
 from ourodb.replication.kv.messages.protocol import BUSY, DEADLOCK, GLOBAL_LOCK, GLOBAL_UNLOCK, NO_WAIT, OK
-from ourodb.replication.kv.messages.server_messages import LockMessages
 
 pytestmark = pytest.mark.slow
 
@@ -39,7 +36,7 @@ def tries(client: Client, wanted: bytes) -> bool:
 def open_three(ring: Serving) -> None:
     """The seats ascend over the machines 0, 4 and 1."""
     open_servers(ring)
-    ring.take_seat(1)
+    ring.add_seat(1)
     third = Server(ring, 1)
     ring.until(lambda: third.is_open)
 
@@ -100,20 +97,6 @@ def test_the_lock_of_a_crashed_backend_stays_while_its_seat_may_end(many: Servin
     number = ask(rival, shared(1))
     assert waits(many, rival, number, 1)
     assert not waits(many, rival, number, limits.ABANDONED_LOCK_MS / 1000)
-
-
-def test_a_silent_seat_of_the_last_release_is_no_manager(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An extra gateway of 0.4.0 posts nothing, and only acknowledges."""
-
-    def messages_for(self: GlobalLocks, other: Other) -> LockMessages | None:
-        return None if self._seat == min(self._others.all) else right(self, other)
-
-    right = GlobalLocks.messages_for
-    monkeypatch.setattr(GlobalLocks, "messages_for", messages_for)
-    ring = many_ranges()
-    high = Server(ring, 4)
-    ring.until(lambda: high.is_open)
-    assert [tries(ring.at(4).connect(process), exclusive(1)) for process in (10, 11)] == [True, False]
 
 
 def test_a_release_returns_once_the_manager_has_it(many: Serving) -> None:

@@ -28,9 +28,9 @@ from tests.replication.kv.locking import (
 from tests.replication.kv.servers.serving import commit_fates, names, told
 
 from ourodb.base import limits
-from ourodb.cluster.metadata.commands import ChooseServers
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import invalidations, steps
+from ourodb.replication.kv.messages.invalidations import Allowance
 from ourodb.replication.kv.messages.protocol import ABORTED, DROPPED
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
 
@@ -200,14 +200,16 @@ def test_a_large_commit_sends_no_values(many: Serving, more: int) -> None:
     assert len(told(reader, since_us).values()) == 1 - more
 
 
-def test_a_new_server_takes_no_values_that_a_lone_server_has_outdated(many: Serving) -> None:
+def test_a_new_server_takes_no_values_that_were_outdated_silently(many: Serving) -> None:
+    """A restore sends no invalidation."""
     writer = many.connect()
     writer.commit({A: OLD})
     writer.moment()
-    many.submit(ChooseServers(False))
-    many.take_seat(0)
-    at_us = many.connect().commit({A: NEW})
-    many.let_all_serve(4, 0)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Allowance, "take_invalidation", lambda *given: b"")
+        patch.setattr(Allowance, "take_values", lambda *given: False)
+        at_us = writer.commit({A: NEW})
+    many.serve_on(4, 0)
     heard = told(many.connect())
     assert heard.values() == []
     assert heard.time_of(A) >= at_us

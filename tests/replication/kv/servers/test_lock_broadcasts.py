@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 from tests.harness.seated import Serving
 from tests.harness.virtual_ring import HOLD, LOSE, TWICE, everything_passes
@@ -31,7 +30,6 @@ from ourodb.replication.kv.messages.protocol import (
     UNLOCK,
     UPGRADE,
 )
-from ourodb.replication.kv.messages.server_messages import LockRequest
 
 pytestmark = pytest.mark.slow
 
@@ -217,7 +215,7 @@ def test_a_new_server_opens_with_the_locks_of_finished_broadcasts(many: Serving)
     open_servers(many)
     origin = many.at(0).connect(ORIGIN)
     origin.wait(ask_broadcast(origin, T))
-    many.take_seat(1)
+    many.add_seat(1)
     origin.wait(ask_broadcast(origin, T, U, held=1))
     joiner = Server(many, 1)
     joiner.take(READER, U)
@@ -231,7 +229,7 @@ def test_a_new_server_opens_with_the_locks_of_finished_broadcasts(many: Serving)
 @pytest.mark.parametrize("end", ["answer", "fence"])
 def test_a_new_server_opens_once_all_seats_know_it(many: Serving, end: str) -> None:
     open_servers(many)
-    many.take_seat(1)
+    many.add_seat(1)
     many.run_for(1)
     befall(many, LOSE, lambda each: is_notice(each) and (each.sender, each.receiver) == (1, 4))
     joiner = Server(many, 1)
@@ -424,8 +422,3 @@ def test_a_broadcast_passes_one_that_waits_for_its_origin_without_a_search(many:
     many.run_for(0.2)
     high.free(T)
     assert (waits(many, reader, upgrade, 0.2), changing in change.answers) == (False, False)
-
-
-def test_a_request_of_the_last_release_leaves_the_deadlock_timeout_to_the_server() -> None:
-    released = msgspec.msgpack.encode([1, 2, 3, [T], False, 0, False])
-    assert msgspec.msgpack.decode(released, type=LockRequest).deadlock_timeout_ms == 0

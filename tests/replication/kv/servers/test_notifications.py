@@ -9,7 +9,6 @@ from tests.replication.kv.locking import many_ranges, waits
 from tests.replication.kv.servers.serving import befall, is_notice, open_servers
 
 from ourodb.base import limits
-from ourodb.replication.kv.gateway.servers.notifications import Notifications
 from ourodb.replication.kv.messages.protocol import LISTEN, MORE, NOTIFY, STOPPING
 
 pytestmark = pytest.mark.slow
@@ -80,13 +79,3 @@ def test_a_stuck_notifier_delays_commits_once_and_ends_only_its_listeners(
     assert notifier.ok(LISTEN).cells == []
     assert waits(many, origin, origin.send(NOTIFY, JOB), 0.2)
     assert waits(many, origin, origin.send(LISTEN))
-
-
-def test_a_seat_of_the_last_release_only_has_to_receive(
-    many: Serving, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(Notifications, "queued_of", lambda self, other: None)
-    open_servers(many)
-    origin = many.at(4).connect()
-    assert not waits(many, origin, origin.send(NOTIFY, JOB))
-    assert many.at(0).connect().ok(LISTEN).cells == JOB

@@ -50,7 +50,7 @@ def test_a_moment_and_a_number_need_no_round_of_their_leaders(
 ) -> None:
     client, _ = two_clients(many)
     if seat:
-        many.take_seat(seat)
+        many.add_seat(seat)
         client = many.connect()
     client.moment()
     given = next_value(client)
@@ -100,7 +100,7 @@ def test_a_deposed_oracle_gives_no_moment(many: Serving, follower: Callable[...,
 def test_a_deposed_oracle_gives_its_own_gateway_no_moment(
     many: Serving, follower: Callable[..., None]
 ) -> None:
-    many.take_seat(3)
+    many.add_seat(3)
     reader, writer = many.connect(), many.at(4).connect()
     reader.moment()
     depose(many, CEILING_KEY, 3, 1)

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_a_space_under_construction_is_cleared_only_once_its_seat_is_fenced(many: Serving) -> None:
-    many.take_seat(1)
+    many.add_seat(1)
     many.connect().load(rows(3, 2))
     maker = many.at(4).connect()
     maker.load(rows(3, 3))
@@ -93,7 +93,7 @@ def test_the_commit_of_a_dead_seat_is_completed_and_a_later_seat_sweeps_its_reco
     many.run_for(3)
     many.at(4).end_seat(0)
     assert many.connect().get(A, C) == [NEW, NEW]
-    many.take_seat(1)
+    many.add_seat(1)
     many.connect().commit({C: None})
     many.run_for(5)
     assert is_clean(many)

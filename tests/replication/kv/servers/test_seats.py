@@ -1,4 +1,4 @@
-"""The seats while all nodes serve. If this fails, a node lacks its seat, or an ended seat goes on."""
+"""The seats of several nodes. If this fails, a node lacks its seat, or an ended seat goes on."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.replication.kv.servers.serving import (
     open_servers,
 )
 
-from ourodb.cluster.gossip.features import RELEASE_4
+from ourodb.cluster.gossip.features import RELEASE_4, RELEASE_7
 from ourodb.cluster.metadata import snapshot
 from ourodb.cluster.metadata.commands import (
     ChooseServers,
@@ -40,15 +40,10 @@ pytestmark = pytest.mark.slow
 TABLE = b"t" * 16
 
 
-def choose(ring: Candidates, all_serve: bool) -> None:
-    ring.soon(0, lambda: ring.node(0).metadata.submit_member(ChooseServers(all_serve), lambda outcome: None))
-    ring.run_for(2)
-
-
 def three_seats() -> Candidates:
     ring = Candidates(3)
-    ring.holder()
-    choose(ring, True)
+    assert ring.world.run_until(lambda: len(ring.holders()) == 3, 20)
+    ring.run_for(1)
     return ring
 
 
@@ -65,16 +60,13 @@ def refusal(view: ClusterView, command: Command) -> str:
     return ""
 
 
-def test_a_choice_ends_all_seats_unless_it_changes_nothing() -> None:
-    ring = three_seats()
-    before = seats(ring)
-    assert ring.holders() == sorted(before) == [0, 1, 2]
-    assert min(before.values()) > 1
-    choose(ring, True)
-    assert seats(ring) == before
-    choose(ring, False)
-    assert (len(ring.holders()), seats(ring)) == (1, {})
-    assert ring.node(0).view.seat.number > max(before.values())
+def test_a_choice_in_an_old_log_ends_all_seats_unless_it_changes_nothing() -> None:
+    view = replace(three_seats().node(0).view, feature_level=RELEASE_7)
+    assert len(view.seats) == 3
+    assert carry_out(view, ChooseServers(True))[0].seats == view.seats
+    after, _ = carry_out(view, ChooseServers(False))
+    assert not after.seats
+    assert after.seat.number > max(view.seats)
 
 
 def test_a_snapshot_has_the_choice_and_the_seats() -> None:
@@ -108,7 +100,7 @@ def test_a_node_that_stands_for_an_extra_seat_first_leaves_its_own() -> None:
     assert seats(ring) == {0: before[0], 2: before[2]}
 
 
-@pytest.mark.parametrize("fault", ["kill", "pause"])
+@pytest.mark.parametrize("fault", ["kill", "pause", "lose_power"])
 def test_the_others_end_the_seat_of_a_silent_node(fault: str) -> None:
     ring = three_seats()
     before = seats(ring)
@@ -137,11 +129,11 @@ def test_the_log_ends_and_refuses_seats() -> None:
     assert "stay together" in refusal(view, SplitRange(range_.id, position_of(ENTRIES)))
 
 
-def test_all_serve_only_after_the_upgrade() -> None:
+def test_in_an_old_log_all_serve_only_after_the_upgrade() -> None:
     ring = Candidates(1)
     view = ring.node(ring.holder()).view
     assert "upgrade" in refusal(replace(view, feature_level=RELEASE_4), ChooseServers(True))
-    assert not refusal(view, ChooseServers(True))
+    assert not refusal(replace(view, feature_level=RELEASE_7), ChooseServers(True))
 
 
 def test_an_ended_seat_commits_nothing_and_loses_its_locks(many: Serving) -> None:
@@ -198,7 +190,7 @@ def test_a_broadcast_passes_an_ended_seat_only_after_its_fence(many: Serving) ->
 
 def test_a_timestamp_request_that_waits_at_the_oracle_gives_an_ended_seat_no_moment(many: Serving) -> None:
     """Its own replica confirms the timestamp oracle, which has to store a ceiling."""
-    many.take_seat(1)
+    many.add_seat(1)
     client = many.connect()
     many.run_for(2)
     befall(many, HOLD, partial(is_from_oracle_to_follower, many))

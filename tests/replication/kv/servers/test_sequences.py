@@ -151,7 +151,7 @@ def test_a_forced_recovery_takes_no_count_that_a_lost_leader_has_used(many: Serv
     assert counted(client, ask_count(client, at=A))[0] == 2
     many.submit(ForceRanges(((range_.id, range_.generation, many.id(3)),)))
     many.until(lambda: many.replica(3, A).is_current)
-    many.take_seat(0)
+    many.add_seat(0)
     client = many.connect()
     assert counted(client, ask_count(client, at=A))[0] > 2
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 
-import msgspec
 import pytest
 from tests.harness.seated import Client, Serving
 from tests.harness.virtual_ring import LOSE
@@ -13,7 +12,6 @@ from tests.replication.kv.servers.serving import befall, is_fence, is_notice
 
 from ourodb.base import limits
 from ourodb.replication.kv.messages.protocol import FAILED, SERVE_STATUS, STATUS, WATCH
-from ourodb.replication.kv.messages.server_messages import ServerState, encode_message
 
 pytestmark = pytest.mark.slow
 
@@ -83,11 +81,8 @@ def test_requests_for_a_stuck_worker_fail_and_are_not_carried_out_later(many: Se
     assert (client.ok(STATUS, [b"next"]).cells[2:], requests) == ([b"far"], [b"next"])
 
 
-def test_a_server_of_the_last_release_is_not_asked(many: Serving) -> None:
-    released = encode_message([True, 0, 0, [], {}, [], [], 0])
-    _, requests = start_worker(
-        many, 4, msgspec.msgpack.decode(released, type=ServerState).server_number, [b"old"]
-    )
+def test_a_server_without_a_number_is_not_asked(many: Serving) -> None:
+    _, requests = start_worker(many, 4, 0, [b"other"])
     start_worker(many, 0, 1, [b"own"])
     assert (many.at(0).connect().ok(STATUS, [b"?"]).cells[2:], requests) == ([b"own"], [])
 

@@ -27,7 +27,7 @@ def group(ring: Serving, patch: pytest.MonkeyPatch) -> list[Client]:
     """Return clients of the proxy, of the server that asks through it, and of a server outside their group."""
     patch.setattr(limits, "TIMESTAMP_PROXY_SERVERS_MIN", 2)
     patch.setattr(limits, "TIMESTAMP_PROXY_IDLE_MS", 1 << 62)
-    ring.take_seat(OTHER)
+    ring.add_seat(OTHER)
     ring.run_for(0.5)
     clients = [ring.at(index).connect() for index in (PROXY, MEMBER, OTHER)]
     for client in clients:
@@ -171,7 +171,7 @@ def test_groups_stay_in_their_zones_and_nobody_answers_many(servers: int, most_a
 @pytest.mark.parametrize("server", [PROXY, MEMBER])
 def test_an_extra_gateways_commit_counts_as_its_servers(many: Serving, monkeypatch, server: int) -> None:
     clients = dict(zip((PROXY, MEMBER, OTHER), group(many, monkeypatch), strict=True))
-    many.take_seat(2, many.gateways[server].seat)
+    many.add_seat(2, many.gateways[server].seat)
     at_us = many.at(2).connect().commit({A: NEW})
     for index, client in clients.items():
         assert told(client, at_us - 1).time_of(A) == (0 if index == server else at_us)
@@ -179,7 +179,7 @@ def test_an_extra_gateways_commit_counts_as_its_servers(many: Serving, monkeypat
 
 
 def test_an_extra_gateway_waits_with_its_server_for_a_slow_oracle(many: Serving) -> None:
-    many.take_seat(2, many.gateways[PROXY].seat)
+    many.add_seat(2, many.gateways[PROXY].seat)
     extra = many.at(2).connect()
     extra.commit({A: NEW})
     many.seen.clear()

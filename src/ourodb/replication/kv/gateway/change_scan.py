@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.kv.gateway.connection import Connection
@@ -224,8 +223,6 @@ class SessionChanges:
         after_us = int.from_bytes(cells[0] or b"", "big") if len(cells) == 1 else 0
         if not 0 < after_us <= at_us:
             raise Refused("a change scan needs a start, and an end that isn't earlier")
-        if not self._context.ranges.supports(features.CHANGE_LOG):
-            raise Refused("a change scan needs all nodes to be upgraded")
         if not request.count:
             self._scans += 1
             self._scan = ChangeScan(self._context, after_us, at_us, partial(self._is_wanted, self._scans))

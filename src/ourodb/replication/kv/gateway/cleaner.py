@@ -3,8 +3,8 @@
 A dead space stays for as long as the keyspace's history, which a snapshot may extend, so every moment that a read or a
 backup may name has its rows. Only a full disk cuts that short. One entry in each of its ranges then deletes it
 (``replica.clearing``), together with other spaces. Each step may be repeated, also by the next seat. The spaces of a
-range without a majority are put off, so that the other ranges still give their disks back. Of many seats,
-only the lowest clears dead spaces.
+range without a majority are put off, so that the other ranges still give their disks back. Only the
+lowest seat clears dead spaces.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.base.ports import MICROS
 from ourodb.base.time_slices import SlicedWork, drive, waiting
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.history import retention_s
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.kv.gateway.read_requests import SeatRanges, within
@@ -113,18 +112,17 @@ class Cleaner:
     def _remove_traces(self, spaces: list[bytes]) -> SlicedWork[None]:
         """Remove what is left of tables and indexes whose rows are deleted: placement rules (shards), then state keys.
 
-        The state keys go last. If this gateway dies in between, they tell its successor to finish the cleanup.
+        The state keys go last. If this gateway dies in between, they tell a later one to finish the cleanup.
         A space that goes live loses its state key too. So that a change scan can tell the two apart, the key of a
         cleared one gets the other kind of tombstone (``change_pages.cleared_prefix``).
         """
-        mark = MOVED if self._ranges.supports(features.CHANGE_LOG) else None
         is_done = False
         while not is_done:
             if self.shards.has_any_in(spaces):
                 is_removed: bool = yield from waiting(partial(self.shards.remove, spaces))
                 yield from self._rest(has_succeeded=is_removed)
                 continue
-            at_us: int | None = yield from waiting(partial(self._commit_states, spaces, mark))
+            at_us: int | None = yield from waiting(partial(self._commit_states, spaces, MOVED))
             is_done = at_us is not None
             if is_done:
                 for space in spaces:

@@ -16,9 +16,9 @@ Suppose the anchor's leader dies in phase 4. The gateway asks the next leader fo
 voids any copy of the request that is still under way. With a record it has committed. Without one it prepares again,
 or aborts if it has lost a lock. It keeps asking while that range lacks a majority, and only its own keys wait with it.
 
-While all nodes serve, the timestamp request carries the commit's invalidation, and a small commit's values follow
-later. A commit of DDL has the catalog's head as its anchor. It gets its final time, and sends its invalidation, only in
-phase 4, so that no other server ever waits for its gateway.
+The timestamp request carries the commit's invalidation, and a small commit's values follow later. A commit of DDL has
+the catalog's head as its anchor. It gets its final time, and sends its invalidation, only in phase 4, so that no other
+server ever waits for its gateway.
 """
 
 from __future__ import annotations
@@ -31,8 +31,6 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
-from ourodb.cluster.gossip import features
-from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.failures import answer_failure, answer_too_large
 from ourodb.replication.kv.gateway.leaders import OF_ORACLE, Leaders, OnReply, TransactionHandle
 from ourodb.replication.kv.gateway.read_sets import Check, ReadSet
@@ -83,40 +81,26 @@ class Commits:
         large_keys: the key count of the large commits under way, plus a charge for their bytes.
     """
 
-    def __init__(self, leaders: Leaders, end_seat: Callable[[str], None], older: type[Commit]) -> None:
-        self._older = older
+    def __init__(self, leaders: Leaders, end_seat: Callable[[str], None]) -> None:
         self.leaders = leaders
         self.records = Records(leaders)
         self.end_seat = end_seat
         self.large_keys = 0
 
-    def commit_class(self) -> type[Commit]:
-        """Return ``Commit``, or the older protocol's class while an upgrade leaves the cluster without an oracle."""
-        return Commit if self.leaders.supports(features.TIMESTAMP_ORACLE) else self._older
-
 
 class Attempts:
     """The state that all attempts of one client's commit share."""
 
-    def __init__(self, clock: SeatClock) -> None:
-        self._clock = clock
+    def __init__(self) -> None:
         self.reads: ReadSet | None = None
         self.is_given_up = False
+        """Its session was terminated, so the commit sends no further request that could decide it.
+
+        The client may reconnect and look for its rows. A request that has left has a timestamp from the oracle, which
+        every new snapshot includes. So a client that finds no rows knows that they will never appear.
+        """
         self.tells_values = False
         """Whether the values may go to other servers' caches, which needs a commit that makes or drops no space."""
-        self.began_us = self.at_us = 0
-        """The wall clock at the first attempt, and the timestamp of the last deciding entry."""
-
-    def give_up(self) -> None:
-        """Let the commit abort if it still can, since its session was terminated.
-
-        The client may reconnect and look for its rows. So the commit sends no further request to decide it, and new
-        snapshots are moved up to the timestamp of the request that it may already have sent. A client that then finds
-        no rows knows that they will never appear.
-        """
-        self.is_given_up = True
-        self._clock.hear(self.at_us)
-        self._clock.skip(self.began_us, self.at_us)
 
 
 class Commit:
@@ -156,7 +140,6 @@ class Commit:
         """The keys with logged intents, and those that no entry names."""
         self._preparing: list[StepSender] = []
         self._unprepared = 0
-        self._intend_step = steps.INTEND
         self._large_keys = 0
         """This commit's share of ``Commits.large_keys``."""
         self._began_ms = self._peers.now_ms()
@@ -302,7 +285,7 @@ class Commit:
         others, self._keys = keys[:start] + keys[end:], keys[start:end]
         self._logged_keys = sorted(self._logged_keys + others) if self._logged_keys else others
         held = [key for key in self._keys if key in handle.writes or key == self._anchor]
-        first = StepSender(leaders, handle, self._intend_step, held, self._on_prepare_reply)
+        first = StepSender(leaders, handle, steps.INTEND, held, self._on_prepare_reply)
         first.at_us, first.on_piece = leaders.clock.now_us(), self._note_anchor
         self._preparing = [first]
         if others:
@@ -362,7 +345,7 @@ class Commit:
         self._enter(CommitState.VALIDATING)
         self._era = timestamp.era if self._only_locked else 0
         if self._anchor != HEAD_KEY:
-            self._handle.timestamp = self._leaders.serving.timestamp_for_leaders(timestamp)
+            self._handle.timestamp = timestamp
         if timestamp.outcome != read_messages.DONE:
             self._abort(Reply(steps.AGAIN, OF_ORACLE))
         elif timestamp.reason:
@@ -393,7 +376,6 @@ class Commit:
             self._abort(Reply(steps.AGAIN))
         else:
             self._enter(CommitState.COMMITTING)
-            self._attempts.at_us = at_us
             request = self._commit_request(at_us)
             self._prepared_ms = self._prepared_ms or self._peers.now_ms()
             self._leaders.send(request, self._on_commit_reply)
@@ -457,7 +439,7 @@ class Commit:
         if (
             self._attempts.tells_values
             and self._anchor != HEAD_KEY
-            and self._leaders.serving.take_values(self._bytes)
+            and self._leaders.allowance().take_values(self._bytes)
         ):
             self._leaders.oracle.publish_values(values_of(at_us, self._written, self._values))
 
@@ -473,7 +455,7 @@ class Commit:
         if self._is_blind and reply.status == steps.LOST and has_time:
             handle = self._leaders.open()
             handle.invalidation = self._handle.invalidation
-            again = self._commits.commit_class()(
+            again = Commit(
                 self._commits, handle, b"", self._written, self._values, self._answer, self._attempts
             )
             again._began_ms = self._began_ms
@@ -508,7 +490,7 @@ class Commit:
         """Have the commit record deleted if all ranges have turned their intents into values; else retry that.
 
         The record must stay until then, since an intent without a record counts as aborted. A gateway that has been
-        deposed (its server's registration has ended) stops, and leaves the cleanup to the leaders and its successor.
+        deposed (its server's registration has ended) stops, and leaves the cleanup to the leaders and a later seat.
         """
         self._end()
         if reply.status == steps.DONE:

@@ -6,11 +6,9 @@ from dataclasses import dataclass
 
 from ourodb.base.ports import Clock, Scheduler
 from ourodb.base.time_slices import Slicer
-from ourodb.replication.kv.gateway.commit import Commit
 from ourodb.replication.kv.gateway.oracle_client import OracleClient
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.servers.servers import Servers
-from ourodb.replication.kv.gateway.serving_mode import ServingMode
 from ourodb.replication.kv.gateway.shards import Shards, Submit
 from ourodb.replication.kv.gateway.sizes import Sizes
 from ourodb.replication.kv.gateway.spaces import Spaces
@@ -30,7 +28,6 @@ class SeatContext:
     lock_server: LockServer
     clock: Clock
     submit: Submit
-    older_commit: type[Commit]
 
 
 class Counters:
@@ -44,17 +41,16 @@ class Counters:
 
 @dataclass(frozen=True, slots=True)
 class SessionContext:
-    """The parts of a gateway that its sessions use. ``servers`` is None unless all nodes serve."""
+    """The parts of a gateway that its sessions use."""
 
     store: RangeStore
     scheduler: Scheduler
     slicer: Slicer
     ranges: SeatRanges
-    serving: ServingMode
     oracle: OracleClient
     transactions: Transactions
     spaces: Spaces
     counters: Counters
     sizes: Sizes
     shards: Shards
-    servers: Servers | None
+    servers: Servers

@@ -18,7 +18,7 @@ from ourodb.replication.kv.messages.steps import Reply, StepStatus
 from ourodb.replication.ranges.client.requests import RangeClient
 from ourodb.replication.ranges.replica import transaction_events as causes
 
-_NO_ROOM: Final = "a node has no room for more row locks; lock fewer rows, or finish `ouro upgrade`"
+_NO_ROOM: Final = "a node has no room for more row locks; lock fewer rows"
 _STILL_APPLIED: Final = "an earlier commit of the same rows is still being applied; try again"
 _HELD: Final = "another transaction holds a key that the commit writes; try again"
 _UNSERIALIZABLE: Final = "could not serialize access due to read/write dependencies among transactions"
@@ -70,7 +70,7 @@ def answer_too_large(answer: ReplyToClient, keys_max: int) -> None:
         f"a transaction may lock and write {keys_max:,} rows and index entries (--postgres-keys), and lock"
         f" {limits.OPEN_LOCKED_BYTES_MAX // limits.MIB} MiB of keys; use smaller transactions"
     )
-    detail = b"Once `ouro upgrade` has finished, this limit holds only for the rows of the catalog."
+    detail = b"This limit holds only for the rows of the catalog."
     answer(protocol.TOO_LARGE, 0, [text.encode(), detail, causes.TOO_LARGE.encode()])
 
 

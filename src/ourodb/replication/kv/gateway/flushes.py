@@ -65,24 +65,20 @@ class Flushes:
             self._savepoints.append(savepoint)
             self._first_requests.append(request_number)
 
-    def send(
-        self, keys: list[bytes], values: list[bytes | None], done: OnReply, as_blocks: bool = False
-    ) -> None:
-        """Move the locks of ascending keys from the leaders' memory to the replicas' disks, with any values given.
+    def send(self, keys: list[bytes], values: list[bytes | None], done: OnReply) -> None:
+        """Move the locks of ascending keys from the leaders' memory to the replicas' disks, or store their values.
 
-        Args:
-            as_blocks: send the values in blocks. The transaction must have flushed its locks on these keys already.
+        Values go in blocks, which name no grants. So the transaction must have flushed its locks on those keys already.
         """
         if values:
             self.written.add(keys)
         else:
             self._spans += [(self._handle.request_number, first, last) for first, last in _spans_of(keys)]
-        self._handle.writes = {} if as_blocks else dict(zip(keys, values, strict=False))
         self._count += 1
         self.is_flushing = True
-        drive(self._flush(keys, values if as_blocks else []), partial(self._on_flushed, done))
+        drive(self._flush(keys, values), partial(self._on_flushed, done))
 
-    def _flush(self, keys: list[bytes], block_values: list[bytes | None]) -> SlicedWork[Reply]:
+    def _flush(self, keys: list[bytes], values: list[bytes | None]) -> SlicedWork[Reply]:
         # A replica takes a transaction whose status key is neither locked nor written for aborted, and deletes its
         # flushed intents. So that lock must come before the first of them.
         if self.status_key not in self._handle.grants:
@@ -90,7 +86,7 @@ class Flushes:
             if held.status != steps.DONE:
                 return held
             self._handle.grants[self.status_key], self._handle.anchor = held.detail, self.status_key
-        reply: Reply = yield from waiting(partial(self._send_step, steps.FLUSH, keys, block_values))
+        reply: Reply = yield from waiting(partial(self._send_step, steps.FLUSH, keys, values))
         return reply
 
     def _on_flushed(self, done: OnReply, reply: Reply) -> None:
@@ -112,10 +108,10 @@ class Flushes:
             self._sender.stop()
 
     def _send_step(
-        self, step: StepKind, keys: list[bytes], block_values: list[bytes | None], done: OnReply
+        self, step: StepKind, keys: list[bytes], values: list[bytes | None], done: OnReply
     ) -> None:
         sender = self._sender = StepSender(self._leaders, self._handle, step, keys, done)
-        sender.flush_number, sender.values = self._count, block_values
+        sender.flush_number, sender.values = self._count, values
         sender.send_more()
 
     # Savepoints

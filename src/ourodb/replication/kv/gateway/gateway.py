@@ -1,7 +1,8 @@
 """The gateway of a seat, through which its clients read, lock and commit.
 
-It opens in two steps. The *fence* is an entry in every range that names the seat's epoch: from there on the range takes
-nothing of an earlier seat, and the answers set the clock. Then it reads the states of the spaces.
+It opens in three steps. The *fence* is an entry in every range that names the seat's epoch: from there on the range
+takes nothing of a seat that had ended by then, and the answers set the clock. Then the gateway takes a first timestamp,
+and reads the states of the spaces.
 """
 
 from __future__ import annotations
@@ -15,8 +16,6 @@ from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.kv.gateway.cleaner import Cleaner
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.context import Counters, SeatContext, SessionContext
-from ourodb.replication.kv.gateway.many_servers import ManyServers
-from ourodb.replication.kv.gateway.one_server import OneServer
 from ourodb.replication.kv.gateway.oracle_client import OracleClient
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.reads import Stored, read_stored
@@ -36,7 +35,7 @@ class SeatGateway:
 
     Attributes:
         sessions: the open sessions, each with the function that closes its connection.
-        servers: the link to the other servers, while all nodes serve.
+        servers: the link to the other servers.
         ending: why it has closed, if it has and was told.
     """
 
@@ -50,30 +49,25 @@ class SeatGateway:
         self.sessions: dict[Session, Callable[[], None]] = {}
         self.ending = ""
         self._on_ended = on_ended
+        self._has_read_states = False
         clock = SeatClock(node.clock.wall_us, node.client.range_store.timestamp_us)
         self._ranges = ranges = SeatRanges(node.client, node.read_server, seat, clock, self._end)
         self._scheduler = ranges.client.scheduler
-        serving = ManyServers(ranges) if node.client.range_store.view.all_serve else OneServer(clock)
-        oracle = OracleClient(ranges, serving)
-        transactions = Transactions(node.lock_server, ranges, oracle, serving, node.older_commit)
+        oracle = OracleClient(ranges)
+        transactions = Transactions(node.lock_server, ranges, oracle)
         self.cleaner = Cleaner(ranges, transactions, node.clock.wall_us, node.submit)
         spaces = self.cleaner.spaces
-        self.servers = (
-            Servers(ranges, serving, transactions, spaces, self._inherit_spaces)
-            if isinstance(serving, ManyServers)
-            else None
-        )
+        self.servers = Servers(ranges, transactions, spaces, self._inherit_spaces)
         self._context = SessionContext(
             node.client.range_store,
             node.client.scheduler,
             node.client.fetches.writes.slicer,
             ranges,
-            serving,
             oracle,
             transactions,
             spaces,
             self.counters,
-            Sizes(ranges, spaces, oracle, serving),
+            Sizes(ranges, spaces, oracle),
             self.cleaner.shards,
             self.servers,
         )
@@ -89,8 +83,7 @@ class SeatGateway:
         while unfenced := self._unfenced_ranges(fenced_since):
             yield partial(self._fence, unfenced, fenced_since)
             yield self._scheduler.soon
-        if self.servers is not None:
-            yield from self._take_first_timestamp(self.servers)
+        yield from self._take_first_timestamp()
         yield from self._read_states()
 
     def _unfenced_ranges(self, fenced_since: dict[int, int]) -> list[Range]:
@@ -115,7 +108,7 @@ class SeatGateway:
         for range_ in ranges:
             self._ranges.ask(range_, Advance(0, []), limits.GATEWAY_READ_MS_MAX, partial(on_reply, range_))
 
-    def _take_first_timestamp(self, servers: Servers) -> SlicedWork[None]:
+    def _take_first_timestamp(self) -> SlicedWork[None]:
         """Get a first timestamp from the oracle, and follow the catalog's log from the version that comes with it.
 
         Rows from a backup, or written before the cluster had an oracle, may have timestamps ahead of the oracle's, and
@@ -126,17 +119,18 @@ class SeatGateway:
         timestamp: ReadReply = yield from waiting(ask)
         while timestamp.outcome != DONE:
             timestamp = yield from waiting(ask)
-        servers.log.follow_from(timestamp.head)
+        self.servers.log.follow_from(timestamp.head)
         self._context.spaces.opened_us = timestamp.last_us if self._ranges.is_extra else 0
 
     def _read_states(self) -> SlicedWork[None]:
         """Read which tables and indexes are stored as half-loaded, abandoned or dropped, and hand them to the cleaner.
 
         Skip a half-loaded one whose gateway isn't fenced (barred from committing) yet, since that gateway may still
-        commit it. Only that state names its gateway, and only among many servers. Otherwise ``maker`` is 0, which
-        always counts as fenced. In a standby the maker is the primary, whose outcome the replayer will bring.
+        commit it. Only that state names its gateway, unless a cluster of 0.6.0 or before has stored it with one
+        server. Otherwise ``maker`` is 0, which always counts as fenced. In a standby the maker is the primary, whose
+        outcome the replayer will bring.
         """
-        is_fenced, spaces, clock = self._fenced_seats(), self._context.spaces, self._ranges.clock
+        is_fenced, spaces = self._fenced_seats(), self._context.spaces
         states: list[Stored] = yield from waiting(
             partial(read_stored, self._ranges, OWN_SPACE, end_of(OWN_SPACE))
         )
@@ -146,7 +140,7 @@ class SeatGateway:
                 continue
             if space not in spaces.states and is_fenced(maker):
                 spaces.note(space, state, at_us)
-        clock.opened_us = clock.now_us()
+        self._has_read_states = True
 
     def _fenced_seats(self) -> Callable[[int], bool]:
         """Return a test of whether a gateway was fenced (barred from committing) at the time of this call.
@@ -154,8 +148,6 @@ class SeatGateway:
         The test takes a seat, the number of a gateway's registration. The caller takes the test before it reads. A seat
         that is fenced only during the read may have committed after the read saw its keys, and must not count.
         """
-        if self.servers is None:
-            return lambda seat: True
         unfenced, last = list(self.servers.others.all), self.servers.others.last
         return lambda seat: seat <= last and seat not in unfenced
 
@@ -165,23 +157,19 @@ class SeatGateway:
         A fenced gateway can't commit any more. Only the gateway with the lowest seat (registration number) does this,
         and only once it has opened.
         """
-        if self._ranges.is_lowest and self._ranges.clock.opened_us:
+        if self._ranges.is_lowest and self._has_read_states:
             drive(self._read_states())
 
     def when_open(self, done: Callable[[], None]) -> None:
-        """Call ``done`` once this gateway's PostgreSQL server has caught up with the others, and may take logins.
-
-        A single server has nothing to wait for.
-        """
-        if self.servers is None or self.servers.is_open:
+        """Call ``done`` once this gateway's PostgreSQL server has caught up with the others, and may take logins."""
+        if self.servers.is_open:
             done()
         else:
             self.servers.on_open = done
 
     def view_changed(self) -> None:
         self.cleaner.view_changed()
-        if self.servers is not None:
-            self.servers.others.view_changed()
+        self.servers.others.view_changed()
 
     def connect(
         self,

@@ -11,7 +11,6 @@ from collections.abc import Callable
 
 from ourodb.base import limits
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
-from ourodb.replication.kv.gateway.serving_mode import ServingMode
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.server_messages import (
     GONE,
@@ -40,19 +39,19 @@ class Holders:
         on_wait: called when a lock waits for such a transaction.
     """
 
-    def __init__(self, ranges: SeatRanges, notices: Notices, serving: ServingMode) -> None:
+    def __init__(self, ranges: SeatRanges, notices: Notices) -> None:
         self._ranges = ranges
         self._client = ranges.client
         self._store = ranges.client.range_store
         self._notices = notices
-        self._serving = serving
         self._number = 0
         self._asked: dict[int, tuple[int, OnHolderAnswer]] = {}
         self._states: dict[bytes, HolderState] = {}
         self.on_wait: Callable[[], None] | None = None
 
     def is_foreign(self, transaction: bytes) -> bool:
-        return self._serving.is_foreign(transaction)
+        """Whether the holder of a lock belongs to another gateway, which can be asked about it."""
+        return bool(transaction) and steps.seat_of(transaction) != self._ranges.seat
 
     def is_far(self, transaction: bytes) -> bool:
         """Whether a transaction runs on another PostgreSQL server, so the local one can't see a wait for it."""

@@ -10,7 +10,6 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
-from ourodb.cluster.gossip import features
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.cql.wire.codes import Consistency
@@ -19,9 +18,9 @@ from ourodb.replication.kv.gateway.holders import Holders
 from ourodb.replication.kv.gateway.oracle_client import OracleClient
 from ourodb.replication.kv.gateway.quorum_checks import QuorumCheck
 from ourodb.replication.kv.gateway.read_requests import KnownLeader, SeatRanges
-from ourodb.replication.kv.gateway.serving_mode import ServingMode
 from ourodb.replication.kv.gateway.timeouts import explain_timeout
 from ourodb.replication.kv.messages import read_messages, step_requests, steps
+from ourodb.replication.kv.messages.invalidations import Allowance
 from ourodb.replication.kv.messages.server_messages import ENDING, GONE, HOLDING, HolderState
 from ourodb.replication.kv.messages.steps import Reply, StepKind, decode_reply, failure
 from ourodb.replication.kv.replica.lock_room import node_of
@@ -41,7 +40,7 @@ OnReply = Callable[[Reply], None]
 OF_ORACLE: Final = b"oracle"
 """The detail of an ``AGAIN`` that the timestamp oracle has caused, and not the step's own range."""
 
-_WRITING: Final = (steps.PREPARE, steps.FLUSH, steps.COMMIT, steps.COMMIT_FROM)
+_WRITING: Final = (steps.PREPARE, steps.FLUSH, steps.COMMIT)
 _LOCKING: Final = (steps.LOCK, steps.HOLD, steps.INTEND, steps.PREPARE, steps.FLUSH, steps.LOAD)
 _KEY_COPIES: Final = 6
 _INTENT_BYTES: Final = 160
@@ -55,7 +54,7 @@ class TransactionHandle:
         era: the era in which it began. Its locks are good for that era.
         grants: the name of the grant of each key that it holds.
         writes, anchor, invalidation: its commit's values by key, the record's position, and the message to caches.
-        timestamp: the oracle's answer with its commit's time, if the leaders may hear the head and the era of that.
+        timestamp: the oracle's answer with its commit's time, whose head and era the leaders hear; None for DDL.
         locked_bytes: the size of the values that its locks have brought.
         deciding_pieces: how many pieces the entry that decides its commit may take.
         is_decided: its client has the outcome, and only its cleanup is left.
@@ -125,9 +124,7 @@ class TransactionHandle:
 class Leaders:
     """The leaders of the keyspace, as one seat's gateway sees them. Once closed, it sends and delivers nothing."""
 
-    def __init__(
-        self, server: LockServer, ranges: SeatRanges, oracle: OracleClient, serving: ServingMode
-    ) -> None:
+    def __init__(self, server: LockServer, ranges: SeatRanges, oracle: OracleClient) -> None:
         self.clock = ranges.clock
         self.peers = ranges.client.peers
         self.slicer = server.shared.slicer
@@ -135,8 +132,7 @@ class Leaders:
         self.room = server.room
         self.seat = ranges.seat
         self.oracle = oracle
-        self.serving = serving
-        self.holders = Holders(ranges, server.notices, serving)
+        self.holders = Holders(ranges, server.notices)
         self._ranges = ranges
         self._client = client = ranges.client
         self._store = client.range_store
@@ -149,14 +145,11 @@ class Leaders:
         self._turn = self._nodes_informed = 0
         """Which node gets the next heartbeat, and how many have got one since a transaction last ended."""
         self._tells_all = False
+        self._allowance, self._renewed_s = Allowance(1, 1), -1
         self._listed: dict[bytes, TransactionHandle] = {}
         self._flushes: dict[int, deque[Callable[[], None]]] = {}
         """By range, the piece of a flush that is in flight, and those that wait for their turn."""
         self._alarm = Alarm(self._scheduler, limits.TRANSACTION_HEARTBEAT_MS, self._send_heartbeats)
-
-    def supports(self, ability: int) -> bool:
-        """Whether the release of every node in the cluster has this ability, a constant of ``features``."""
-        return self._store.view.supports(ability)
 
     def after(self, delay_ms: int, callback: Callable[[], None]) -> None:
         self._scheduler.after(delay_ms, partial(self._unless_closed, self._ranges.trips, callback))
@@ -220,6 +213,15 @@ class Leaders:
         holder = self._listed.get(reply.detail) if reply.status == steps.WAITING else None
         return holder is not None and holder.is_decided
 
+    def allowance(self) -> Allowance:
+        """Return what this gateway may still send to other servers' caches in the present second."""
+        now_s = self.peers.now_ms() // 1000
+        if now_s != self._renewed_s:
+            seats = self._store.view.seats
+            servers = sum(not seat.server for seat in seats.values())
+            self._allowance, self._renewed_s = Allowance(max(len(seats), 1), max(servers, 1)), now_s
+        return self._allowance
+
     def other_seats(self) -> list[int]:
         return [number for number in self._store.view.seats if number != self.seat]
 
@@ -232,7 +234,7 @@ class Leaders:
         )
         count, first = len(nodes), self._turn
         if not self._tells_all:
-            count = self.serving.nodes_per_heartbeat(count, self._last - self._last_at_beat)
+            count = _nodes_per_heartbeat(count, self._last - self._last_at_beat)
         self._turn, self._nodes_informed = (first + count) % max(len(nodes), 1), self._nodes_informed + count
         self._last_at_beat, self._tells_all = self._last, False
         if self._listed or self._nodes_informed < len(nodes):
@@ -345,7 +347,7 @@ class Leaders:
             step_requests.set_tenure_of_count(item, term, tenure >> 32, self.clock.now_us() + 1)
             item.since = item.voter = 0
             done = partial(self._on_count, item, done)
-            check = self.serving.begin_quorum_check(route.range)
+            check = self.oracle.quorum_checks.begin(route.range)
             if check is not None:
                 item.since, item.voter = route.range.since, check.follower
                 done = partial(_confirm_count, check, done)
@@ -355,7 +357,7 @@ class Leaders:
                 max(self._ranges.known_leader(route.range.id).term, FIRST_TERM),
             )
             if item.step == steps.LOCK:
-                item.era, item.next_entry = self.clock.era, self.serving.next_entry()
+                item.era, item.next_entry = self.clock.era, self.oracle.moments.head + 1
         on_outcome = partial(self._on_reply, item.step, self._trips_after(item.step, route.range), done)
         self._writes.add(route, Request(route, item, (position,), Consistency.QUORUM, kind, on_outcome))
 
@@ -385,7 +387,7 @@ class Leaders:
     def _must_tell_oracle(self, stored_us: int) -> bool:
         schedule = self._store.view.backups.schedule
         is_logged = schedule is not None and schedule.is_continuous
-        return is_logged and self.serving.head_covering(stored_us) is None
+        return is_logged and self.oracle.moments.head_covering(stored_us) is None
 
     def _trips_after(self, step: StepKind, range_: Range | None) -> int:
         """Return the round trips that ``EXPLAIN`` shows for the client's request once this step is answered.
@@ -419,7 +421,7 @@ class Leaders:
         be answering reads, and other transactions may rely on the lost locks. An era is the period for which one check
         of leadership holds: a new one makes leaders confirm their leadership again, and commits check their locks.
         """
-        return (reply.term, reply.tenure) != known.tenure and self.supports(features.TIMESTAMP_ORACLE)
+        return (reply.term, reply.tenure) != known.tenure
 
     def _on_new_era(
         self,
@@ -445,6 +447,18 @@ class Leaders:
     def _is_stale(self, known: KnownLeader, reply: Reply) -> bool:
         """Whether the reply may be a deposed leader's: this gateway has already heard of a later term in its range."""
         return reply.term < known.term
+
+
+def _nodes_per_heartbeat(nodes: int, new_transactions: int) -> int:
+    """Return how many nodes get the next heartbeat, given how many transactions have begun since the last.
+
+    If every gateway told every node each time, the work would grow with the square of the cluster, so nodes take turns.
+    Each node's turn must come before its lease on this gateway's locks expires. And a leader keeps an ended
+    transaction's lock set (grant) until a heartbeat, so a gateway with many new transactions tells more nodes.
+    """
+    for_leases = -(-nodes // limits.HEARTBEAT_TURNS_MAX)
+    for_grants = new_transactions // limits.HEARTBEAT_TRANSACTIONS
+    return min(nodes, max(limits.HEARTBEAT_NODES_MIN, for_leases, for_grants))
 
 
 def _confirm_count(check: QuorumCheck, done: OnReply, reply: Reply) -> None:

@@ -9,7 +9,6 @@ from __future__ import annotations
 from functools import partial
 
 from ourodb.base import limits
-from ourodb.cluster.gossip import features
 from ourodb.replication.kv.gateway.failures import answer_failure
 from ourodb.replication.kv.gateway.leaders import Leaders
 from ourodb.replication.kv.gateway.requests import first_key, writes_of
@@ -62,7 +61,7 @@ class LoadSender:
         end, last, has_value = cut_piece(piece, keys_max, self._bytes_max, None)
         id, number, grant = self._handle.id, self._handle.next_number(), reply.detail
         least_us = self._leaders.clock.now_us() + 1
-        if has_value and self._leaders.supports(features.PIECES):
+        if has_value:
             first, part = first_key(piece), packed(piece[:end])
             request = step_requests.packed_load(id, number, first, last, grant, part, least_us)
         else:
@@ -76,8 +75,7 @@ class LoadSender:
     def _listed_end(self, piece: bytes) -> int:
         """Return the byte offset at which to cut a batch that is sent as a list of keys, and not in packed form.
 
-        That form is for nodes of an earlier release, and for a batch of only deletions, which a full disk still accepts
-        if it can see them as such.
+        That form is for a batch of only deletions, which a full disk still accepts if it can see them as such.
         """
         end = cut_piece(piece, limits.OPEN_PIECE_KEYS_MAX, limits.OPEN_PIECE_BYTES_MAX, None)[0]
         keys, values = writes_of(decode_cells(piece[:end]))

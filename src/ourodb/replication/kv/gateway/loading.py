@@ -9,7 +9,6 @@ from ourodb.replication.kv.gateway.own_transactions import final_reply
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.reads import Read, SpanRead
 from ourodb.replication.kv.gateway.requests import Refused, first_key
-from ourodb.replication.kv.gateway.serving_mode import ServingMode
 from ourodb.replication.kv.gateway.spaces import (
     ABANDONED,
     BUILDING,
@@ -38,16 +37,13 @@ class Loader:
         building: the spaces whose state is committed.
     """
 
-    def __init__(
-        self, ranges: SeatRanges, transactions: Transactions, spaces: Spaces, serving: ServingMode
-    ) -> None:
+    def __init__(self, ranges: SeatRanges, transactions: Transactions, spaces: Spaces) -> None:
         self.building: dict[bytes, None] = {}
         self._spoiled: dict[bytes, None] = {}
         """The spaces of which a LOAD has failed. They never become live, though a savepoint may swallow the error."""
         self._ranges = ranges
         self._transactions = transactions
         self._spaces = spaces
-        self._serving = serving
 
     def load(self, piece: bytes, done: ReplyToClient) -> None:
         """Bulk-write a batch of rows, checked by ``piece_of``, into a new table or index. Raises ``Refused``."""
@@ -64,11 +60,11 @@ class Loader:
         """Begin to load a new table or index: check that it is empty, commit its ``BUILDING`` state, then write.
 
         The state comes before any row. If this gateway dies, it tells another gateway's cleaner that there are rows to
-        delete.
+        delete. It names this gateway's seat, so that no cleaner begins while that seat may still commit.
         """
         begun = yield from final_reply(partial(self._check_empty, space))
         if begun.status == OK:
-            state = BUILDING + self._serving.maker_suffix()
+            state = BUILDING + self._ranges.seat.to_bytes(8, "big")
             begun = yield from final_reply(
                 partial(self._transactions.begin().commit, [state_key(space)], [state])
             )

@@ -1,12 +1,11 @@
 """Sends a gateway's timestamp requests to the timestamp oracle (``replica.timestamp_oracle``).
 
-One timestamp request is under way at a time, for all who have asked before it left. Its answer also confirms that no
-later seat has opened, since every range logs a seat before that. In a cluster without ``TIMESTAMP_ORACLE``, a timestamp
-request confirms only this.
+One timestamp request is under way at a time, for all who have asked before it left. Its answer also confirms that the
+gateway's seat still stands, since the oracle's range logs the end of a seat before anybody relies on that end.
 
-While all nodes serve, a timestamp request takes its commits' invalidations to the oracle, and brings those of the other
-servers (``many_servers``). An extra gateway sends its requests through its server's first gateway, and in a large
-cluster that gateway has a proxy too (``timestamp_proxies``).
+A timestamp request takes its commits' invalidations to the oracle, and brings those of the other servers
+(``moments``). An extra gateway sends its requests through its server's first gateway, and in a large cluster
+that gateway has a proxy too (``timestamp_proxies``).
 """
 
 from __future__ import annotations
@@ -16,13 +15,12 @@ from functools import partial
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.cluster.topology.ranges import Range
-from ourodb.replication.kv.gateway.quorum_checks import QuorumCheck
+from ourodb.replication.kv.gateway.moments import NO_MOMENT_YET, Moments
+from ourodb.replication.kv.gateway.quorum_checks import QuorumCheck, QuorumChecks
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
-from ourodb.replication.kv.gateway.serving_mode import NO_MOMENT_YET, ServingMode
 from ourodb.replication.kv.gateway.timestamp_proxies import answer_for, proxy_of
 from ourodb.replication.kv.messages.invalidations import joined
 from ourodb.replication.kv.messages.read_messages import (
@@ -32,7 +30,6 @@ from ourodb.replication.kv.messages.read_messages import (
     FORWARD,
     NEW_ERA,
     NEW_TIME,
-    Confirm,
     OnReadReply,
     Question,
     ReadReply,
@@ -48,11 +45,17 @@ from ourodb.replication.single_request import PeerReply, Silence, ask
 
 
 class OracleClient:
-    """Batches one gateway's requests to the timestamp oracle."""
+    """Batches one gateway's requests to the timestamp oracle.
 
-    def __init__(self, ranges: SeatRanges, serving: ServingMode) -> None:
+    Attributes:
+        moments: what the oracle has last answered.
+        quorum_checks: confirm the oracle, and the leaders of sequences.
+    """
+
+    def __init__(self, ranges: SeatRanges) -> None:
+        self.moments = Moments(ranges)
+        self.quorum_checks = QuorumChecks(ranges)
         self._ranges = ranges
-        self._serving = serving
         self._client = ranges.client
         self._store = ranges.client.range_store
         self._peers = ranges.client.peers
@@ -111,10 +114,9 @@ class OracleClient:
         if view is not self._view_of_proxy:
             oracle_nodes = ranges.at(CEILING_POSITION).nodes
             self._view_of_proxy, self._proxy = view, proxy_of(view, ranges.seat, oracle_nodes)
-        has_proxy = bool(self._proxy) and ranges.supports(features.TIMESTAMP_PROXIES)
-        if not has_proxy or ranges.is_closed or self._forwarded:
+        if not self._proxy or ranges.is_closed or self._forwarded:
             return NOBODY
-        has_moment = self._serving.invalidations_since_us() > NO_MOMENT_YET
+        has_moment = self.moments.invalidations_since_us() > NO_MOMENT_YET
         is_busy = has_moment and peers.now_ms() - self._queued_ms <= limits.TIMESTAMP_PROXY_IDLE_MS
         is_worth_it = ranges.is_extra or (is_busy and len(self._sent) <= limits.TIMESTAMP_PROXY_BYTES_MAX)
         return self._proxy if is_worth_it and peers.now_ms() >= self._direct_until_ms else NOBODY
@@ -129,7 +131,7 @@ class OracleClient:
             return False
         flags = self._asked_flags | FORWARD
         item = TimestampRequest(
-            ranges.clock.now_us(), flags, 0, 0, self._serving.invalidations_since_us(), self._sent
+            ranges.clock.now_us(), flags, 0, 0, self.moments.invalidations_since_us(), self._sent
         )
         question, done = encode(Question(ranges.seat, 0, 0, 0, 0, item)), partial(self._on_proxy_reply, item)
         if not ask(self._peers, RequestClass.WRITE, proxy, Verb.SEAT_READ, question, done):
@@ -181,7 +183,7 @@ class OracleClient:
         ranges = self._ranges
         is_own = self._store.view.server_of(seat) == ranges.seat
         if ranges.is_closed or not (
-            is_own or (request.since_us > 0 and self._serving.invalidations_since_us() > 0)
+            is_own or (request.since_us > 0 and self.moments.invalidations_since_us() > 0)
         ):
             done(ReadReply(ELSEWHERE))
             return
@@ -195,11 +197,11 @@ class OracleClient:
 
     def _ask_oracle(self) -> None:
         range_ = self._ranges.at(CEILING_POSITION)
-        item = self._make_request(range_) if self._ranges.supports(features.TIMESTAMP_ORACLE) else Confirm()
+        item = self._make_request(range_)
         done: OnReadReply = self._on_reply
         leads = self._store.leader_of(range_.id) == self._peers.me
-        if isinstance(item, TimestampRequest) and (leads or not item.term):
-            check = self._serving.begin_quorum_check(range_)
+        if leads or not item.term:
+            check = self.quorum_checks.begin(range_)
             if check is not None:
                 item.flags, item.voter = item.flags | ASKS_VOTER, check.follower
                 done = partial(self._on_unconfirmed_reply, check)
@@ -209,7 +211,7 @@ class OracleClient:
         term = self._ranges.server.term_in(range_.id, range_.since, range_.forced)
         heard_us, me = self._ranges.clock.now_us(), self._peers.me
         request = TimestampRequest(
-            heard_us, self._asked_flags, me, term, self._serving.invalidations_since_us(), self._sent
+            heard_us, self._asked_flags, me, term, self.moments.invalidations_since_us(), self._sent
         )
         if self._forwarded:
             request.since_us = min(request.since_us, *[each.since_us for _, each in self._forwarded])
@@ -227,7 +229,7 @@ class OracleClient:
 
     def _on_reply(self, answer: ReadReply) -> None:
         if answer.outcome == DONE:
-            self._serving.note_timestamp(answer)
+            self.moments.note_timestamp(answer)
         elif self._may_retry():
             self._client.scheduler.after(RETRY_MS, self._send)
             return

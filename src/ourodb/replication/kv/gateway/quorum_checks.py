@@ -18,7 +18,6 @@ from typing import Final
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.base.ports import DATA, NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import FAILED, Verb
 from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
@@ -56,7 +55,7 @@ class QuorumChecks:
         """
         me = self._client.peers.me
         leader = self._client.choose_node(range_, NodeId(0))
-        if not self.ranges.supports(features.QUORUM_CHECKS) or len(range_.nodes) > _VOTERS_MAX:
+        if len(range_.nodes) > _VOTERS_MAX:
             return None
         own_term = 0 if leader == me else self.ranges.server.term_in(range_.id, range_.since, range_.forced)
         if own_term:

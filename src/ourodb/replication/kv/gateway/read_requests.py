@@ -131,10 +131,6 @@ class SeatRanges:
         self._ranges: list[Range] = []
         self._starts: list[bytes] = []
 
-    def supports(self, ability: int) -> bool:
-        """Whether all members have an ability of ``cluster.gossip.features``."""
-        return self._store.view.supports(ability)
-
     @property
     def is_lowest(self) -> bool:
         return self.seat <= min(self._store.view.seats, default=self.seat)
@@ -287,12 +283,9 @@ class SeatRequest:
         """Handle a try that got no answer in time, and go on to the next try.
 
         A read's leader may be silent because it waits for the intents of a large commit. So the next try is marked
-        overdue, which asks the leader to report that commit's progress. Leaders of release 0.5.0 don't report it, so
-        the deadline is also renewed if a commit of this gateway has made progress since the try began.
+        overdue, which asks the leader to report that commit's progress.
         """
         self._is_overdue = self._is_read
-        if self._is_read and self._ranges.piece_ms >= self.started_ms:
-            self._wait_for_commit()
         self._give_up_try()
 
     def _wait_for_commit(self) -> None:

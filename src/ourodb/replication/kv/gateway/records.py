@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork, drive, waiting
 from ourodb.replication.kv.gateway.leaders import Leaders, TransactionHandle
 from ourodb.replication.kv.messages import step_requests, steps
@@ -65,10 +66,11 @@ class Records:
         """Of the sorted commit records that are due for deletion, return those of the next few ranges, round-robin.
 
         Each deletion costs its range a log entry. The other records are queued again, and gather for a later round.
+        A longer backlog gets more ranges.
         """
         keys = [key for key, _ in records]
         start = end = bisect_left(keys, self._next_key) % len(keys)
-        for _ in range(self._leaders.serving.ranges_per_deletion(len(keys))):
+        for _ in range(max(limits.FORGET_RANGES_MIN, len(keys) // limits.FORGET_RECORDS)):
             end = self._leaders.range_end(keys, end, len(keys))
             if end == len(keys):
                 break

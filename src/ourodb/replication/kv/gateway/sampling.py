@@ -9,7 +9,6 @@ from zlib import crc32
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork, waiting
-from ourodb.cluster.gossip import features
 from ourodb.replication.kv.gateway.read_requests import SeatRanges, within
 from ourodb.replication.kv.gateway.timeouts import timeout_of_read
 from ourodb.replication.kv.gateway.weighing import Page, Size, size_of, total
@@ -29,8 +28,6 @@ def ask_for_blocks(
     Return how far towards ``end`` the sample reaches, an estimate of all blocks in that part (0: unknown), and the
     chosen blocks' key bounds. The caller asks again for the rest. Raises ``Refused``.
     """
-    if not ranges.supports(features.BLOCK_SAMPLES):
-        return BlockSample(end, 0, [])
     while True:
         range_ = ranges.at(position_of(first))
         item = Sample(*within(range_, position_of(first), position_of(end)), fraction, seed)

@@ -1,17 +1,14 @@
-"""A node's candidacy for a *seat*: a server's registration in the metadata log, whose number is a fencing token. The
-node takes the seat when that is free or its holder is down, and then runs the gateway.
+"""A node's candidacy for a *seat*: a server's registration in the metadata log, whose number is a fencing token. Each
+node with a server takes a seat of its own, runs its gateway, and ends the seats of the nodes that are down.
 
-Safety rests on the metadata log and on the fence alone, so the times here only decide how soon clients are back. They
-are counted in ticks, which an overloaded or paused node doesn't make up for: such a node deposes no other. Nor does a
-node that was cut off itself, since it counts only while most voters are up.
+Safety rests on the metadata log and on the fence alone, so the times here only decide how soon the other servers stop
+waiting for a dead one. They are counted in ticks, which an overloaded or paused node doesn't make up for: such a node
+deposes no other. Nor does a node that was cut off itself, since it counts only while most voters are up.
 
 A process uses only a seat that it has claimed itself, and only once: a new gateway knows nothing of the commits that
-an earlier one has in flight. It leaves any other seat that names its node, even if it doesn't stand. So a node passes
-the seat on by taking one in its successor's name: the successor takes the next, and all others keep away unless it is
-down.
+an earlier one has in flight. It ends any other seat that names its node, even if it doesn't stand.
 
-While all nodes serve, each takes a seat of its own, and ends the seats of the nodes that are down. A node without a
-server may take an *extra* seat, for a further gateway of another node's server.
+A node without a server may take an *extra* seat, for a further gateway of another node's server.
 See "The seat" in docs/internals/postgresql.md.
 """
 
@@ -31,7 +28,6 @@ from ourodb.cluster.metadata.commands import LeaveSeat, TakeSeat
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.metadata.seat_state import Seat
 from ourodb.cluster.raft.leadership import majority
-from ourodb.cluster.topology.placement import NOBODY
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.replication.kv.gateway.context import SeatContext
@@ -41,31 +37,26 @@ from ourodb.replication.peers import Peers
 log = structlog.get_logger()
 
 CLAIM_MAX: Final = 1 << 62
-UNCLAIMED: Final = CLAIM_MAX + 1
 
 
 class _Listener(NamedTuple):
     on_seated: Callable[[SeatGateway], None]
     on_unseated: Callable[[], None]
-    defers: Callable[[], bool]
+    abstains: Callable[[], bool]
     server: int
 
 
 class Candidate:
-    """One node's part in filling the seat. It has no timer unless the node stands, or has a seat to leave.
+    """Takes and leaves one node's seat. It has no timer unless the node stands, or has a seat to leave.
 
     Attributes:
-        gateway: the open gateway, while this node has the seat.
-        successor: the node that gets the next seat if this node ends its present one; NOBODY: this node, if it stands.
+        gateway: the open gateway, while this node has a seat.
         ending: why this node's last seat has ended.
-        prefers_all_serve: if this node takes the cluster's first seat, all nodes serve from the start.
     """
 
     def __init__(self, ports: Ports, peers: Peers, metadata: Metadata, context: SeatContext) -> None:
         self.gateway: SeatGateway | None = None
-        self.successor = NOBODY
         self.ending = ""
-        self.prefers_all_serve = False
         self._ports = ports
         self._peers = peers
         self._metadata = metadata
@@ -78,7 +69,7 @@ class Candidate:
         """The random number that identifies this process's request for a seat; 0 if it has made none."""
         self._silent_ms: dict[int, int] = {}
         """For how long the node of each seat has been down, if it is."""
-        self._cut_off_ms = self._vacant_ms = 0
+        self._cut_off_ms = 0
         self._is_submitting = self._is_stopped = False
         self._ticks = Alarm(ports.scheduler, limits.SEAT_TICK_MS, self._tick)
         self._soon = Alarm(ports.scheduler, 0, self._reconcile)
@@ -87,15 +78,11 @@ class Candidate:
     def _seat(self) -> Seat:
         return self._metadata.view.seat_for(self._peers.me)
 
-    @property
-    def _chooses_all_serve(self) -> bool:
-        return self.prefers_all_serve and not self._metadata.view.seat.number
-
     def stand(
         self,
         on_seated: Callable[[SeatGateway], None],
         on_unseated: Callable[[], None],
-        defers: Callable[[], bool] = bool,
+        abstains: Callable[[], bool] = bool,
         server: int = 0,
     ) -> None:
         """Make this node a candidate to run PostgreSQL: it takes a seat (a server's registration) when it can.
@@ -103,12 +90,11 @@ class Candidate:
         ``on_seated`` is called once the seat's gateway is open, and ``on_unseated`` once that gateway has closed.
 
         Args:
-            defers: while it returns True, the node leaves a vacant seat to a better node for some seconds. If every
-                node runs a server, it takes no seat at all meanwhile.
+            abstains: while it returns True, the node takes no seat.
             server: if not 0, the node only wants to run an extra gateway for the server with this seat number,
                 which takes some of that server's backends off its first gateway.
         """
-        self._listener = _Listener(on_seated, on_unseated, defers, server)
+        self._listener = _Listener(on_seated, on_unseated, abstains, server)
         self._soon.arm()
 
     def resign(self, reason: str = "its server has ended") -> None:
@@ -132,7 +118,7 @@ class Candidate:
             listener.on_unseated()
 
     def withdraw(self) -> None:
-        """Stop being a candidate to run PostgreSQL. Close the gateway, and free the seat for another node.
+        """Stop being a candidate to run PostgreSQL. Close the gateway, and end its seat.
 
         A seat is a server's registration in the metadata log.
         """
@@ -149,15 +135,17 @@ class Candidate:
 
     @property
     def obstacle(self) -> str:
-        """A message on why this node can't take a free seat to run PostgreSQL, or use its own yet; empty if it can.
+        """A message on why this node can't take a seat to run PostgreSQL, or use its own yet; empty if it can.
 
         A seat is a server's registration in the metadata log.
         """
         if not self._hears_most_voters():
             return "most voters of the metadata log are down"
         if self._held is not self.gateway:
-            return self.obstacle_to_next or "not all ranges have confirmed the takeover yet; see ouro ranges"
-        return seat_rules.obstacle(self._metadata.view, self._chooses_all_serve)
+            return (
+                self.obstacle_to_next or "not all ranges have confirmed the new server yet; see ouro ranges"
+            )
+        return seat_rules.obstacle(self._metadata.view)
 
     @property
     def obstacle_to_next(self) -> str:
@@ -172,9 +160,8 @@ class Candidate:
     def view_changed(self) -> None:
         seat = self._seat
         if seat.number != self._number:
-            self.resign(f"node {seat.node} has taken over" if seat.node else "the metadata log has ended it")
-            self._number, self.successor = seat.number, NOBODY
-            self._vacant_ms = 0
+            self.resign("the metadata log has ended it")
+            self._number = seat.number
         if self._held is not None:
             self._held.view_changed()
         server = 0 if self._listener is None else self._listener.server
@@ -192,12 +179,10 @@ class Candidate:
         view = self._metadata.view
         self._silent_ms = {
             seat.number: self._silent_ms.get(seat.number, 0) + limits.SEAT_TICK_MS
-            for seat in (view.seats.values() if view.all_serve else [view.seat])
+            for seat in view.seats.values()
             if not is_cut_off and not self._peers.up.get(seat.node)
         }
         self._cut_off_ms = self._cut_off_ms + limits.SEAT_TICK_MS if is_cut_off else 0
-        is_open = self._is_vacant() and not self.obstacle
-        self._vacant_ms = self._vacant_ms + limits.SEAT_TICK_MS if is_open else 0
         if self._cut_off_ms >= limits.SEAT_CUT_OFF_MS:
             self.resign(self.obstacle)
         for number in view.seats:
@@ -206,8 +191,8 @@ class Candidate:
         self._reconcile()
 
     def _reconcile(self) -> None:
-        seat, me = self._seat, self._peers.me
-        if self._is_stopped or (self._listener is None and seat.node != me):
+        seat, me, listener = self._seat, self._peers.me, self._listener
+        if self._is_stopped or (listener is None and seat.node != me):
             return
         self._ticks.arm()
         if self._held is not None:
@@ -216,28 +201,17 @@ class Candidate:
             self._open()
         elif self._is_submitting or self.obstacle:
             return
-        elif seat.node == me and self.successor != me and self._peers.up.get(self.successor):
-            self._submit(TakeSeat(self.successor, seat.number, UNCLAIMED, self._ports.clock.wall_us()))
-        elif self._listener is None or (
-            seat.node == me
-            and self._metadata.view.all_serve
-            and (seat.server or self._listener.server or self._defers(self._listener))
+        elif listener is None or (
+            seat.node == me and (seat.server or listener.server or listener.abstains())
         ):
             self._submit(LeaveSeat(seat.number))
-        elif seat.node == me or (self._is_vacant() and not self._defers(self._listener)):
+        elif not listener.abstains():
             self._claim = self._claim or 1 + self._ports.random.below(CLAIM_MAX)
-            now_us, server = self._ports.clock.wall_us(), self._listener.server
-            self._submit(TakeSeat(me, seat.number, self._claim, now_us, server, self._chooses_all_serve))
-
-    def _is_vacant(self) -> bool:
-        return not self._seat.node or self._is_silent(self._seat.number)
+            now_us = self._ports.clock.wall_us()
+            self._submit(TakeSeat(me, seat.number, self._claim, now_us, listener.server, all_serve=True))
 
     def _is_silent(self, number: int) -> bool:
         return self._silent_ms.get(number, 0) >= limits.SEAT_SILENT_MS
-
-    def _defers(self, listener: _Listener) -> bool:
-        may_defer = self._vacant_ms < limits.SEAT_DEFERRED_MS or self._metadata.view.all_serve
-        return may_defer and listener.defers()
 
     def _has_won(self) -> bool:
         seat = self._seat
@@ -253,7 +227,7 @@ class Candidate:
         def done(outcome: object) -> None:
             self._is_submitting = False
             if isinstance(outcome, OuroError):
-                log.debug("PostgreSQL stays where it is", reason=str(outcome))
+                log.debug("the metadata log has refused a change of seats", reason=str(outcome))
 
         self._is_submitting = True
         self._metadata.submit_member(command, done, spreads=False)

@@ -1,7 +1,7 @@
 """One client's session at the gateway: begins its requests in their order, by a table of verbs (``protocol``).
 
 The ``connection`` holds the requests and sends the answers. The verbs are carried out by ``session_reads``,
-``session_writes``, ``change_scan`` and, while all nodes serve, ``session_calls``.
+``session_writes``, ``change_scan`` and ``session_calls``.
 
 A request with wrong cells gets an error. Bytes that are no request, and a wrong greeting, close the connection. The
 session stops reading while many requests wait, and only unlocks while the client doesn't take its answers.
@@ -44,7 +44,7 @@ class Session:
         self._set_reading = set_reading
         self._on_closed = on_closed
         self._connection = connection = Connection(context.ranges, send, self._process_requests)
-        loader = Loader(context.ranges, context.transactions, context.spaces, context.serving)
+        loader = Loader(context.ranges, context.transactions, context.spaces)
         reads = SessionReads(context, connection, loader.building)
         self._writes = writes = SessionWrites(context, connection, loader)
         self._changes = SessionChanges(context, connection)
@@ -199,7 +199,7 @@ class Session:
         if seat != context.ranges.server_seat:
             self.close()
             return
-        if context.servers is not None and not self._is_greeted:
+        if not self._is_greeted:
             caller = context.servers.greet(process, self._writes.present_transaction)
             self._calls = SessionCalls(
                 context.servers, caller, context.transactions.sequences, self._connection, self.close

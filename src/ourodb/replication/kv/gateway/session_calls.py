@@ -1,4 +1,4 @@
-"""Carries out the verbs of a session that exist only while all nodes serve. Most become calls to ``servers``."""
+"""Carries out the verbs of a session that concern the other servers. Most become calls to ``servers``."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class SessionCalls:
         self._close_session = close_session
 
     def methods(self) -> dict[ClientVerb, Callable[[Request], None]]:
-        """Return the handler for each verb that exists only with many servers, for the session's dispatch table."""
+        """Return the handler for each of these verbs, for the session's dispatch table."""
         methods: dict[ClientVerb, Callable[[Request], None]] = {
             HEARD: self._adopt_server_moment,
             COUNT: self._take_numbers,
@@ -66,7 +66,7 @@ class SessionCalls:
             self._close_session()
             return
         head, era = HEAD_AND_ERA.unpack(cells[0])
-        self._servers.serving.adopt_timestamp(request.moment, era)
+        self._servers.moments.adopt_timestamp(request.moment, era)
         self._servers.log.when_followed(head, self._connection.end_without_answer)
 
     def _take_numbers(self, request: Request) -> None:

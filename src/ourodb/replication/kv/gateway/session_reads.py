@@ -19,7 +19,6 @@ from ourodb.replication.kv.gateway.requests import Refused, Request, bounds_of, 
 from ourodb.replication.kv.gateway.sampling import ask_for_blocks
 from ourodb.replication.kv.gateway.timeouts import timeout_of_read
 from ourodb.replication.kv.messages.protocol import (
-    ABORTED,
     BACKWARD,
     EACH,
     FRACTION_BITS,
@@ -33,7 +32,6 @@ from ourodb.replication.kv.messages.protocol import (
     OK,
     PAST,
     PATIENT,
-    PROPOSED,
     SPACE_BYTES,
     WITH_TIMES,
     ClientStatus,
@@ -41,7 +39,6 @@ from ourodb.replication.kv.messages.protocol import (
 )
 from ourodb.replication.kv.messages.read_messages import DONE, NEW_TIME, ReadReply
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_POSITION
-from ourodb.replication.ranges.replica.transaction_events import EARLIER_COMMIT
 
 
 def filled_us(view: ClusterView) -> int:
@@ -154,8 +151,6 @@ class ClientRead:
         self._cells = cells
         self._at_us = 0
         """The read's moment, once it is chosen."""
-        self._missed_us = 0
-        """``SeatClock.missed_us`` when the read left for the ranges."""
 
     def start(self) -> None:
         """Read at the snapshot timestamp that the client has named, or ask the oracle first if it needs a new one.
@@ -163,8 +158,8 @@ class ClientRead:
         Raises ``Refused`` if the named time is ahead of the gateway's clock.
         """
         request = self._request
-        names_time = request.moment != NEW and request.moment < PROPOSED
-        if not names_time or (request.verb == MOMENT and self._context.serving.lacks_moment(request.moment)):
+        lacks_moment = request.verb == MOMENT and request.moment > self._context.oracle.moments.moment_us
+        if request.moment in (NEW, NEWEST) or lacks_moment:
             self._context.oracle.ask(0, self._on_timestamp)
         elif request.moment > self._clock.now_us():
             raise Refused("the snapshot is none that this server has taken")
@@ -175,10 +170,7 @@ class ClientRead:
         if timestamp.outcome != DONE:
             self._connection.refuse(_oracle_timeout(self._context.ranges))
         elif not self._connection.is_closed:
-            asked, at_us = self._request.moment, self._clock.now_us()
-            if asked != NEWEST:
-                proposed_us = asked - PROPOSED if asked >= PROPOSED else None
-                at_us = self._context.serving.choose_moment(timestamp, proposed_us)
+            at_us = self._clock.now_us() if self._request.moment == NEWEST else timestamp.last_us
             try:
                 self._read_as_of(at_us)
             except Refused as refusal:
@@ -188,7 +180,7 @@ class ClientRead:
         self._at_us = at_us
         if self._request.verb == MOMENT:
             cached_us = int.from_bytes(self._cells[0], "big") if self._cells else None
-            moment, cells = self._context.serving.describe_moment(at_us, cached_us)
+            moment, cells = self._context.oracle.moments.describe(cached_us)
             self._connection.reply(OK, moment, cells)
         elif not self._cells:
             self._finish_newest(OK, [], 0)
@@ -261,7 +253,6 @@ class ClientRead:
 
     def _new_read(self) -> Read:
         is_newest = self._request.moment == NEWEST or self._is_loaded(self._cells[0])
-        self._missed_us = self._clock.missed_us
         done = self._finish_newest if is_newest else self._finish_as_of_moment
         read = Read(self._context.ranges, self._at_us, is_newest, done)
         read.is_strict, read.is_wanted = bool(self._request.flags & PAST), self._connection.is_client_waiting
@@ -278,14 +269,4 @@ class ClientRead:
         self._connection.reply_encoded(status, moment, body, flags)
 
     def _finish_as_of_moment(self, status: ClientStatus, body: list[bytes], flags: int) -> None:
-        """Answer a read at its snapshot timestamp, unless a terminated session's commit has overtaken the read.
-
-        A client may read to learn whether its terminated session has committed. Under the older protocol without an
-        oracle, that commit may get a timestamp after the snapshot while the read waits for it. The read would miss the
-        committed rows, so it fails, and the client tries again.
-        """
-        if max(self._missed_us, self._at_us) < self._clock.missed_us:
-            text = "a terminated session's commit has just taken place; try again"
-            self._connection.refuse(Refused(text, ABORTED, EARLIER_COMMIT))
-        else:
-            self._connection.reply_encoded(status, self._at_us, body, flags)
+        self._connection.reply_encoded(status, self._at_us, body, flags)

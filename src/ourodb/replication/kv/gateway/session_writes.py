@@ -11,7 +11,6 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork, drive
-from ourodb.cluster.gossip import features
 from ourodb.replication.kv.gateway.commit import Attempts
 from ourodb.replication.kv.gateway.connection import Connection
 from ourodb.replication.kv.gateway.context import SessionContext
@@ -132,14 +131,8 @@ class SessionWrites:
             transaction.lock(keys, mode, request.flags, savepoint, xid, self._on_lock_answer)
             return
         leaders, is_awaited = self._context.transactions.leaders, partial(self._connection.awaits, request)
-        if free_count:
-            is_supported = leaders.supports(features.FIRST_FREE_BATCHES)
-        else:
-            is_supported = self._context.serving.can_lock_first_free()
-        if not (keys and keys == sorted(keys) and is_supported):
-            raise Refused(
-                "a lock of the first free keys needs ascending keys, a finished upgrade, and many servers or a count"
-            )
+        if not keys or keys != sorted(keys):
+            raise Refused("a lock of the first free keys needs ascending keys")
         lock = partial(_lock, transaction, mode, request.flags | NO_WAIT | IF_PRESENT, savepoint, xid)
         FirstFreeLock(
             leaders, transaction, keys, free_count or 1, lock, self._on_lock_answer, is_awaited
@@ -187,9 +180,7 @@ class SessionWrites:
         reads = transaction.attempts.reads
         if not request.flags & EARLY:
             self._connection.end_without_answer()
-        elif reads is None or not self._ranges.supports(features.EARLY_READ_CHECKS):
-            # Skip the advance check if the read set was refused, or during an upgrade from 0.5.0. Leaders of that
-            # release don't remember what they have checked, so the commit would scan everything again anyway.
+        elif reads is None:
             self._connection.reply(OK, 0, ())
         else:
             is_wanted = partial(self._connection.awaits, request)
@@ -197,8 +188,6 @@ class SessionWrites:
 
     def _read_set_of(self, request: Request, earlier: ReadSet | None) -> ReadSet:
         bounds, at_us = bounds_of(request.cells()), request.moment
-        if not self._ranges.supports(features.TIMESTAMP_ORACLE):
-            raise Refused("a check of reads needs the timestamp oracle")
         for first in bounds[::2]:
             self._context.spaces.check_moment(first, at_us)
         return ReadSet(self._ranges, bounds, at_us, earlier)
@@ -240,8 +229,6 @@ class SessionWrites:
             return
         try:
             keys, values = flushed_writes_of(request, self.is_replayer)
-            if not self._ranges.supports(features.FLUSHED_INTENTS):
-                raise Refused("a flush needs a finished upgrade to 0.5.0")
         except Refused as refusal:
             # The client won't send these writes again, even if it catches the error. A later commit would lack them, so
             # doom the transaction.
@@ -273,7 +260,7 @@ class SessionWrites:
         A large commit may still be being decoded, and ``_attempts`` is None then. The mark goes on the open
         transaction, where the commit will find it.
         """
-        (self._attempts or self._open().attempts).give_up()
+        (self._attempts or self._open().attempts).is_given_up = True
 
     def _decode_large_commit(self, request: Request) -> SlicedWork[None]:
         """Decode a large ``COMMIT`` request in slices, with other work in between, and then begin the commit.
@@ -323,8 +310,6 @@ class SessionWrites:
             keys[at:at] = [state_key(space) for space in stored]
             values[at:at] = [states[space] for space in stored]
         if keys and keys[0] == HEAD_KEY:
-            if self._context.servers is None:
-                raise Refused("the catalog has a log only while all nodes serve")
             self._context.servers.log.begin_entry(keys, values, states)
         transaction, self._transaction = self._open(), None
         flushed = transaction.flushed_spaces

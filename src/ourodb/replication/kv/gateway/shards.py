@@ -17,7 +17,6 @@ import msgspec
 from msgspec import structs
 
 from ourodb.base import limits
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.commands import PlaceShards, Shard
 from ourodb.cluster.metadata.shards import SPANS_MAX, key_at, shards_of, within
 from ourodb.cluster.metadata.view import ClusterView
@@ -111,7 +110,7 @@ class Shards:
     def carry_out(self, task: ShardTask, cells: list[bytes], answer: ReplyToClient) -> None:
         """Carry out one task of ``protocol.SHARDS``. Raises ``Refused``."""
         if not cells:
-            answer(OK, len(shards_of(self._view)) * self._ranges.supports(features.SHARD_PLACEMENT), [])
+            answer(OK, len(shards_of(self._view)), [])
         elif task == SHOW:
             met = [
                 one
@@ -204,8 +203,8 @@ class Shards:
         )
 
     def has_any_in(self, spaces: Sequence[bytes]) -> bool:
-        """Whether these tables or indexes have split points or placement rules, and the cluster can remove them."""
-        return self._ranges.supports(features.SHARD_PLACEMENT) and bool(self._spans_inside(spaces))
+        """Whether these tables or indexes have split points or placement rules."""
+        return bool(self._spans_inside(spaces))
 
     def remove(self, spaces: Sequence[bytes], done: Callable[[bool], None]) -> None:
         """Remove the split points and placement rules of emptied tables and indexes. Tell ``done`` if it worked."""

@@ -23,7 +23,6 @@ from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.reads import Read, SpanRead
 from ourodb.replication.kv.gateway.requests import Refused
 from ourodb.replication.kv.gateway.sampling import estimate_size
-from ourodb.replication.kv.gateway.serving_mode import ServingMode
 from ourodb.replication.kv.gateway.spaces import Spaces
 from ourodb.replication.kv.gateway.weighing import Page, Scanner, Size, size_of, spread, total, weigh
 from ourodb.replication.kv.messages.invalidations import end_of
@@ -138,13 +137,10 @@ class _Kept:
 class Sizes:
     """The sizes that one gateway knows. It notes writes from the first ``SIZE`` on."""
 
-    def __init__(
-        self, ranges: SeatRanges, spaces: Spaces, oracle: OracleClient, serving: ServingMode
-    ) -> None:
+    def __init__(self, ranges: SeatRanges, spaces: Spaces, oracle: OracleClient) -> None:
         self._ranges = ranges
         self._spaces = spaces
         self._oracle = oracle
-        self._serving = serving
         self._is_noting = False
         self._now_ms = ranges.client.peers.now_ms
         self._scales = Scales(self._now_ms)
@@ -197,7 +193,9 @@ class Sizes:
         Each is rounded up to a multiple of ``unit``. Cached sizes are used while accurate enough. Raises ``Refused``.
         """
         self._is_noting = True
-        yield from self._serving.follow_writes(self._on_invalidation, partial(self._oracle.ask, 0))
+        self._oracle.moments.on_invalidation = self._on_invalidation
+        # The oracle's next answer brings the invalidations of all commits that other servers have finished by now.
+        yield from waiting(partial(self._oracle.ask, 0))
         # Don't trust a cached size if writes may have gone unnoticed. An extra gateway (a further one of a running
         # server) doesn't hear of other gateways' commits, and no gateway counts the rows of a bulk load in progress.
         if self._ranges.is_extra or not self._spaces.is_live(prefix):

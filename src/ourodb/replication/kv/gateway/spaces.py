@@ -8,10 +8,11 @@ A space that isn't live has a *state key*, its prefix behind the gateway's own s
 ``DEAD``       A commit has dropped it. Moments and backups from before that commit still need its rows.
 =============  ========================================================================================================
 
-The cleaner clears the last two, and then deletes their keys. A new seat reads all states after its fence, when no
-earlier seat can commit any more, and from then on hears every outcome. So maker and cleaner never race for a space.
+The cleaner clears the last two, and then deletes their keys. A new seat reads all states after its fence, and from
+then on the catalog's log tells it of other servers' outcomes.
 
-While all nodes serve, ``BUILDING`` is followed by the maker's seat (u64), and the catalog's log tells of the others.
+``BUILDING`` is followed by the maker's seat (u64), and no other gateway touches that space until the seat is fenced.
+So maker and cleaner never race for a space.
 """
 
 from __future__ import annotations

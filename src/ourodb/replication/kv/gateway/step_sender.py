@@ -50,7 +50,7 @@ class StepSender:
 
     Attributes:
         mode, flags, holder_xid, undo_from, flush_number, at_us: the arguments of its kind of step (``step_requests``).
-        values: for a ``FLUSH`` that sends blocks, the value of each key; else empty.
+        values: for a ``FLUSH`` of values, that of each key; else empty.
         free_count: how many more keys a LOCK with ``FIRST_FREE`` is to lock.
         on_piece: called with the keys and the reply of each piece that is done, waits, or finds no room.
         has_repeated: a piece has been sent again.
@@ -188,8 +188,9 @@ class StepSender:
         if step == steps.HOLD:
             return step_requests.hold(id, number, keys, self.at_us, self.flush_number)
         if step == steps.FLUSH:
-            grants, values = handle.grants_of(keys), handle.values_of(keys)
-            return step_requests.flush(id, number, keys, grants, values, handle.anchor, self.flush_number)
+            return step_requests.flush(
+                id, number, keys, handle.grants_of(keys), handle.anchor, self.flush_number
+            )
         assert step == steps.ASK, "the other steps aren't cut into pieces"
         return step_requests.ask(id, number, keys[0])
 

@@ -17,7 +17,6 @@ from typing import Final
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.replication.kv.gateway.commit import Attempts, Commit, Commits
 from ourodb.replication.kv.gateway.failures import answer_failure, answer_too_large
 from ourodb.replication.kv.gateway.flushes import Flushes
@@ -26,7 +25,6 @@ from ourodb.replication.kv.gateway.load_sender import LoadSender
 from ourodb.replication.kv.gateway.oracle_client import OracleClient
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.sequences import Sequences
-from ourodb.replication.kv.gateway.serving_mode import ServingMode
 from ourodb.replication.kv.gateway.step_sender import ReplyToClient, StepSender, ignore
 from ourodb.replication.kv.messages import protocol, steps
 from ourodb.replication.kv.messages.invalidations import Span
@@ -38,6 +36,7 @@ from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.lock_taker import keeps_lock
 from ourodb.replication.ranges.transactions.notices import FlushRequest
 from ourodb.storage.records.key_values import value_of
+from ourodb.storage.records.record import greatest_timestamp
 
 _FORBID_COMMIT: Final = (steps.WAITING, steps.AGAIN, steps.LOST, steps.DEPOSED)
 """A LOCK that ends with one of these statuses aborts the whole transaction. Any other failure undoes only that LOCK."""
@@ -50,16 +49,9 @@ class Transactions:
         large: those that have had enough locks for a flush, by their ids.
     """
 
-    def __init__(
-        self,
-        server: LockServer,
-        ranges: SeatRanges,
-        oracle: OracleClient,
-        serving: ServingMode,
-        older: type[Commit],
-    ) -> None:
-        self.leaders = Leaders(server, ranges, oracle, serving)
-        self._commits = Commits(self.leaders, ranges.end_seat, older)
+    def __init__(self, server: LockServer, ranges: SeatRanges, oracle: OracleClient) -> None:
+        self.leaders = Leaders(server, ranges, oracle)
+        self._commits = Commits(self.leaders, ranges.end_seat)
         self._room = server.room
         self.sequences = Sequences(self.leaders)
         self.large: dict[bytes, Transaction] = {}
@@ -134,7 +126,7 @@ class Transaction:
         self._leaders = leaders = commits.leaders
         self._clock = leaders.clock
         self._room = leaders.room
-        self.attempts = Attempts(self._clock)
+        self.attempts = Attempts()
         self.passed: dict[bytes, bytes] = {}
         self._handle: TransactionHandle | None = None
         self._modes: dict[bytes, int] = {}
@@ -246,7 +238,7 @@ class Transaction:
                 self.passed[keys[at]] = holder
         for at, record in enumerate(reply.records):
             if record:
-                at_us = self._leaders.serving.commit_time_of(record)
+                at_us = greatest_timestamp(record)
                 pending.newest_us = max(pending.newest_us, at_us)
                 if at_us > reply.unchanged_us:
                     pending.unheard_us = max(pending.unheard_us, at_us)
@@ -347,13 +339,11 @@ class Transaction:
                 self._unlock_passed(pending)
             self._locking = None
             self._ensure_handle().locked_bytes += pending.size
-            serving = self._leaders.serving
-            at_us = serving.moment_of_lock(pending.newest_us)
             cells = [pending.values.get(key) for key in pending.keys]
-            head = serving.head_covering(pending.unheard_us) if pending.flags & protocol.WITH_HEAD else None
-            if head is not None:
+            head = self._leaders.oracle.moments.head_covering(pending.unheard_us)
+            if head is not None and pending.flags & protocol.WITH_HEAD:
                 cells.append(head.to_bytes(8, "big"))
-            pending.answer(protocol.OK, at_us, cells)
+            pending.answer(protocol.OK, pending.newest_us, cells)
             return
         if reply.status in _FORBID_COMMIT:
             self._failure = reply
@@ -496,7 +486,6 @@ class Transaction:
         """
         return (
             self.new_locks >= limits.FLUSHED_LOCKS_MIN
-            and self._leaders.supports(features.FLUSHED_INTENTS)
             and self._failure is None
             and not self._is_occupied()
             and not self.flushed_spaces
@@ -605,12 +594,11 @@ class Transaction:
         keys.
         """
         handle = self._ensure_handle()
-        as_blocks = bool(values) and self._leaders.supports(features.INTENT_BLOCKS)
         if self._failure is not None:
             answer_failure(answer, self._failure)
         elif self._is_occupied():
             self._next = partial(self.flush, keys, values, answer)
-        elif as_blocks and not all(map(protocol.is_catalog_key, self._modes)):
+        elif values and not all(map(protocol.is_catalog_key, self._modes)):
             # A block names no grants, so its leader can't tell whether the transaction has lost the lock on one of its
             # keys. A flush of the remaining locks does notice that, and afterwards no lock can be lost.
             self.flush([], [], partial(self._on_last_locks_flushed, keys, values, answer))
@@ -618,9 +606,7 @@ class Transaction:
             flushes = self._flushes = self._flushes or Flushes(self._leaders, handle)
             if not values:
                 self._hand_over_savepoints(flushes, set())
-            flushes.send(
-                keys, values, partial(self._on_flush_reply, [] if as_blocks else keys, answer), as_blocks
-            )
+            flushes.send(keys, values, partial(self._on_flush_reply, [] if values else keys, answer))
         else:
             answer(protocol.OK, 0, [])
 
@@ -655,7 +641,6 @@ class Transaction:
                 flushes.note_lock(noted, taken[1])
 
     def _on_flush_reply(self, unlocked: list[bytes], answer: ReplyToClient, reply: Reply) -> None:
-        self._ensure_handle().writes = {}
         if reply.status != steps.DONE:
             self._failure = reply
             answer_failure(answer, reply)
@@ -680,7 +665,6 @@ class Transaction:
         assert self._locking is None, "a commit follows the answer to the last lock"
         self._has_ended = True
         self._transactions.large.pop(self.id, None)
-        self.attempts.began_us = self._clock.wall_us()
         if self._failure is not None:
             self._roll_back(self._ensure_handle())
             answer_failure(answer, self._failure)
@@ -693,12 +677,11 @@ class Transaction:
                 if keys or spaces or flushed:
                     at = bisect_left(keys, anchor)
                     keys, values = [*keys[:at], anchor, *keys[at:]], [*values[:at], b"\1", *values[at:]]
-            self._ensure_handle().invalidation = self._leaders.serving.take_invalidation(
+            self._ensure_handle().invalidation = self._leaders.allowance().take_invalidation(
                 keys, spaces, flushed
             )
             self.attempts.tells_values = not spaces and not flushed
-            commit = self._commits.commit_class()
-            commit(self._commits, self._ensure_handle(), anchor, keys, values, answer, self.attempts).begin()
+            Commit(self._commits, self._ensure_handle(), anchor, keys, values, answer, self.attempts).begin()
         else:
             if self._handle is not None:
                 self._leaders.end(self._handle)

@@ -45,11 +45,8 @@ another server closes the connection. ``count`` is the client's process id; a pr
 MOMENT: Final = ClientVerb(2)
 """Asks for a snapshot timestamp without reading: the answer's ``moment`` is the one that a read would get.
 
-With one server, the answer has two cells (u64) for other clients that have waited for this request: a new moment, and
-the earliest time that a ``PROPOSED`` moment can have without being changed.
-
-While all nodes serve, the request's cell (u64) is the moment up to which the server's row cache is current, and a time
-as ``moment`` accepts any moment from then on. The answer has a cell with the catalog's head and the era (u64 each).
+The request's cell (u64) is the moment up to which the server's row cache is current, and a time as ``moment`` accepts
+any moment from then on. The answer has a cell with the catalog's head and the era (u64 each).
 Then come the time (u64) and the bytes of each later invalidation: the keys that another server's commit wrote.
 """
 GET: Final = ClientVerb(3)
@@ -67,8 +64,8 @@ LOCK: Final = ClientVerb(5)
 """Takes row locks, and reads the rows. Cells: distinct keys, which are locked in ``mode``, the least first. ``count``
 is the current savepoint, and ``moment`` the transaction's xid, which its waiters are told.
 
-``WAITING`` may come first. The final answer has the newest value of each key, null, or ``MOVED``, and a moment that
-covers the commits of the earlier holders. While all nodes serve, that moment is only the latest time of these values.
+``WAITING`` may come first. The final answer has the newest value of each key, null, or ``MOVED``, and as its moment
+the latest time of these values.
 """
 UNLOCK: Final = ClientVerb(6)
 """Ends a wait for a lock, and releases the locks taken in the savepoints from ``count`` on; 0 ends the transaction.
@@ -105,9 +102,9 @@ FLUSH: Final = ClientVerb(12)
 """Moves the transaction's locks from the nodes' memory to their disks, except the catalog's. With cells, it moves these
 writes of the coming ``COMMIT`` instead: pairs of a key outside the catalog and its value. No key is written twice, and
 no rollback to a savepoint follows. The writes of a space should ascend from request to request, or the replicas have to
-merge their blocks. After a failure the transaction can't commit. It needs the ability ``FLUSHED_INTENTS``. The gateway
-may also flush locks unasked. With ``NO_WAIT`` this only answers in ``moment`` whether any were flushed, and in the
-cells the first key and the end of each of a few spans that cover the flushed writes.
+merge their blocks. After a failure the transaction can't commit. The gateway may also flush locks unasked. With
+``NO_WAIT`` this only answers in ``moment`` whether any were flushed, and in the cells the first key and the end of each
+of a few spans that cover the flushed writes.
 """
 SHARDS: Final = ClientVerb(13)
 """Shows, splits or places the ranges of a table: ``mode`` is a ``ShardTask``. The answer's ``moment`` says whether the
@@ -125,13 +122,10 @@ the number of all blocks in that part; 0: unknown. The client's next request can
 HEARD: Final = ClientVerb(15)
 """Tells the gateway how far its server has got, perhaps through another gateway: the server's last ``moment``, and a
 cell with its head and that moment's era (u64 each). The client's next request waits until the gateway knows which
-spaces the catalog's log has created and dropped up to that head. It has no answer, and exists only while all nodes
-serve.
+spaces the catalog's log has created and dropped up to that head. It has no answer.
 """
 COUNT: Final = ClientVerb(16)
-"""Draws numbers from a sequence. Cells: the sequence's key, and a ``COUNTING``. Answers with a ``COUNTED``. Like
-``HEARD`` and the ``CALLS``, it exists only while all nodes serve.
-"""
+"""Draws numbers from a sequence. Cells: the sequence's key, and a ``COUNTING``. Answers with a ``COUNTED``."""
 BROADCAST_LOCKS: Final = ClientVerb(17)
 """Sets the strong locks that lock proxies are to hold for the client on every server. The request has the list of all
 of them; the client already holds the first ``count``, and the rest are new. Several new locks need ``NO_WAIT``. Answers
@@ -175,8 +169,6 @@ if it has just started and had none. Answers with the next request.
 GLOBAL_LOCK: Final = ClientVerb(24)
 """Takes an advisory lock, or the lock of a new name, at the cluster's lock manager. Cell: the lock's tag, and a byte
 that is 1 for a shared lock. With ``NO_WAIT`` the answer may be ``BUSY``; without it, ``WAITING`` may come first.
-``MORE`` in the answer says that servers of 0.4.0 may run. These know no manager, so the client must also broadcast an
-exclusive advisory lock.
 """
 GLOBAL_UNLOCK: Final = ClientVerb(25)
 """Cells: global locks, held or awaited; without cells, all. Answers once the manager has released them."""
@@ -201,7 +193,7 @@ to exit.
 CHANGES: Final = ClientVerb(29)
 """Takes a page of a change scan (``change_pages``): the keys that changed after the time in the cell (u64), and up to
 ``moment``, which is no later than some ``LASTING`` moment. ``count`` is the page's number, and 0 begins a scan. Answers
-with the page as its cell, and with ``MORE`` unless that is the last. It needs the ability ``CHANGE_LOG``.
+with the page as its cell, and with ``MORE`` unless that is the last.
 """
 
 CALLS: Final = (
@@ -248,10 +240,6 @@ NEW: Final = 0
 """The gateway takes a new moment."""
 NEWEST: Final = (1 << 64) - 1
 """Each key's newest value, which needs no history. Several keys need not be of one moment; the answer's covers them."""
-PROPOSED: Final = 1 << 61
-"""Added to a time that the client has noted earlier: a new moment, but as of then. That time must be no earlier than
-any moment or commit in an answer that a client of this seat had got by then.
-"""
 
 # Modes
 
@@ -293,15 +281,14 @@ LASTING: Final = 256
 PAST: Final = 512
 """On a read: a user has asked for this past moment, which may be from before the gateway's start."""
 WITH_HEAD: Final = 1024
-"""On a ``LOCK`` while all nodes serve: the answer's last cell (u64) names the entry of the catalog's log that the
-server must have applied to decode the values. The cell is missing if only the timestamp oracle can tell.
+"""On a ``LOCK``: the answer's last cell (u64) names the entry of the catalog's log that the server must have applied
+to decode the values. The cell is missing if only the timestamp oracle can tell.
 """
 FIRST_FREE: Final = 2048
 """On a ``LOCK`` of ascending keys with ``NO_WAIT`` and ``IF_PRESENT``: lock only the first key that has a value and no
-holder. The cells of held keys, and of those after it, are null. It needs ``FIRST_FREE_LOCKS``, and many servers.
+holder. The cells of held keys, and of those after it, are null.
 
-A number above the ``XID_BITS`` of ``moment`` asks for the first so many free keys. That needs ``FIRST_FREE_BATCHES``,
-and works with one server too.
+A number above the ``XID_BITS`` of ``moment`` asks for the first so many free keys.
 """
 REPLAYER: Final = 4096
 """On a ``HELLO``, only in a standby cluster: the client replays the primary's change log. Its ``FLUSH`` and ``COMMIT``
@@ -409,7 +396,7 @@ XID_BITS: Final = 32
 SHARD_CELLS: Final = 7
 """The number of cells for each range in the answer to ``SHOW``."""
 
-# Cells of many servers
+# Cells of calls and counts
 
 HEAD_AND_ERA: Final = struct.Struct(">QQ")
 TAG_BYTES: Final = 16

@@ -17,7 +17,7 @@ class Get(msgspec.Struct, array_like=True, gc=False, tag=0, omit_defaults=True):
         is_newest: the read shows later changes, too.
         bytes_max: the answer ends with the value that reaches this size.
         is_strict: a replica that has copied its rows from another since the moment must not answer, since it can't
-            know which tombstones its source had purged. Only from ``RELEASE_5`` on.
+            know which tombstones its source had purged.
     """
 
     positions: list[bytes]
@@ -32,12 +32,11 @@ class Scan(msgspec.Struct, array_like=True, gc=False, tag=1, omit_defaults=True)
 
     Attributes:
         has_times: each value is followed by the time of its commit (u64).
-        spans: the only parts that are needed, in the order of the read. A replica of 0.3.0 reads all.
+        spans: the only parts that are needed, in the order of the read.
         is_optional: the answer is ``HIDDEN`` in place of a wait for an intent.
         checker: a serializable transaction that has read these keys as of the moment, and now validates them. The
             answer has no rows, and is ``HIDDEN`` if a key has changed since, or has another transaction's intent.
-            Only from ``RELEASE_5`` on.
-        check_id: the node remembers under this id which keys it has checked, and skips these. 0.5.0 ignores it.
+        check_id: the node remembers under this id which keys it has checked, and skips these.
         is_early: the checker has no intents yet, and will check again.
     """
 
@@ -58,7 +57,7 @@ class Scan(msgspec.Struct, array_like=True, gc=False, tag=1, omit_defaults=True)
 
 
 class Sample(msgspec.Struct, array_like=True, gc=False, tag=5):
-    """Asks the leader for a fraction of its blocks at the positions [start, end). Only from ``RELEASE_6`` on.
+    """Asks the leader for a fraction of its blocks at the positions [start, end).
 
     The answer has a ``BlockSample`` of positions: its end in ``last_key``, its count in ``rows``, and its bounds in
     ``values``.
@@ -76,16 +75,15 @@ NEW_ERA: Final = 2
 """Asks the oracle to begin a new era, in which each leader must confirm its leadership anew."""
 ASKS_VOTER: Final = 4
 """The gateway itself checks that the oracle still leads: it asks the replica ``voter`` for its Raft term, and compares
-that with the term in the answer. Only from ``RELEASE_6`` on.
+that with the term in the answer.
 """
 FORWARD: Final = 8
-"""The request goes to a *timestamp proxy*, another gateway that joins several requests into one to the oracle. Only
-from ``RELEASE_6`` on.
+"""The request goes to a *timestamp proxy*, another gateway that joins several requests into one to the oracle.
 """
 
 
 class TimestampRequest(msgspec.Struct, array_like=True, gc=False, tag=4):
-    """Asks the timestamp oracle for its time and its era. Only from ``RELEASE_5`` on.
+    """Asks the timestamp oracle for its time and its era.
 
     Attributes:
         heard_us: the gateway's clock.
@@ -94,7 +92,7 @@ class TimestampRequest(msgspec.Struct, array_like=True, gc=False, tag=4):
         since_us: the gateway's last moment, if it wants the other seats' later invalidations.
         invalidation: what the commits that ask for this time write, and earlier commits' values (``invalidations``).
         forwarded: the seat and the invalidation of each other server for which a proxy asks. ``since_us`` is then the
-            least of all. Only from ``RELEASE_6`` on.
+            least of all.
     """
 
     heard_us: int
@@ -107,11 +105,11 @@ class TimestampRequest(msgspec.Struct, array_like=True, gc=False, tag=4):
 
 
 class Confirm(msgspec.Struct, array_like=True, gc=False, tag=2):
-    """Asks the leader to have a majority confirm that the range's log has no later seat."""
+    """Asks the leader to have a majority confirm that it leads."""
 
 
 class TermRequest(msgspec.Struct, array_like=True, gc=False, tag=6):
-    """Asks a replica for its Raft term, by which a gateway confirms the leader. Only from ``RELEASE_6`` on.
+    """Asks a replica for its Raft term, by which a gateway confirms the leader.
 
     The answer is 0 if the replica may have lost its record of a vote in a later term.
 
@@ -134,7 +132,7 @@ class Advance(msgspec.Struct, array_like=True, gc=False, tag=3):
 
 
 class Changes(msgspec.Struct, array_like=True, gc=False, tag=7):
-    """Asks for a page of the changes in (after_us, at_us] at the positions [start, end). Only from ``RELEASE_7`` on.
+    """Asks for a page of the changes in (after_us, at_us] at the positions [start, end).
 
     The answer has the page (``change_pages``) in ``cells``. A scan of the rows goes on after its ``last_key``, and a
     scan of the log with the cursor in ``values``. A page from the log may have any of the range's keys.
@@ -159,7 +157,7 @@ LOG_CURSOR: Final = struct.Struct(">QQ")
 
 
 class IdleRanges(msgspec.Struct, array_like=True, gc=False, tag=8):
-    """Asks a node which of the ranges that it leads have no change in (after_us, at_us]. Only from ``RELEASE_7`` on.
+    """Asks a node which of the ranges that it leads have no change in (after_us, at_us].
 
     The answer has an ``IDLE_RANGE`` for each in ``cells``. The node's logs keep their entries after ``after_us``.
     """
@@ -181,7 +179,7 @@ class Question(msgspec.Struct, array_like=True, gc=False):
         era: a leader that was confirmed in this era answers a read at once; 0: none does.
         applied: the applied index of the sender's replica. A leader that is no further answers ``LEFT``; 0: never.
         is_overdue: the read's last try got no answer in time. In place of a wait for an intent, the answer may be
-            ``ELSEWHERE`` with the reason ``COMMIT_ADVANCES``. 0.5.0 ignores it.
+            ``ELSEWHERE`` with the reason ``COMMIT_ADVANCES``.
     """
 
     seat: int
@@ -231,7 +229,7 @@ class ReadReply(msgspec.Struct, array_like=True, gc=False):
         writers: for a proxy, which gets the invalidations of all seats: the seat of each.
         ended_seats: the forwarded seats that must not get this answer.
         is_range_clear: the leader's answer to a long ``Get`` only. No key of the range has an intent from before the
-            moment, so a replica that has applied ``index`` may answer further reads as of it. 0.5.0 ignores it.
+            moment, so a replica that has applied ``index`` may answer further reads as of it.
     """
 
     outcome: ReadOutcome

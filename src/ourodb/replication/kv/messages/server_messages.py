@@ -21,10 +21,10 @@ class LockRequest(msgspec.Struct, array_like=True, frozen=True):
         no_wait: the lock proxy doesn't wait for the new locks.
         kept: how many leading locks the message omits, since the recipient has them from the request before.
         is_upgrade: the origin waits for the last lock, and already holds a lock that conflicts with it.
-        new_count: how many of the last locks are new; the origin holds the others. 0.4.0 doesn't send it.
+        new_count: how many of the last locks are new; the origin holds the others.
         passes: locks whose requesters must wait for this origin anyway. A lock broadcast that asks for such a lock
             gives way to this request.
-        deadlock_timeout_ms: the origin's setting. With 0, as from 0.4.0, the lock proxy uses its server's.
+        deadlock_timeout_ms: the origin's setting. With 0 the lock proxy uses its server's.
     """
 
     origin: int
@@ -149,9 +149,9 @@ class ServerState(msgspec.Struct, array_like=True):
         results: the results of the recipient's ``lock_requests``, by their ``origin``.
         notifications, notified: the next numbered messages that the recipient lacks; the last number heard from it.
         server_number: the prefix of its process ids, sent with ``is_serving``. Status requests need one.
-        locks: the messages about global locks. None only from 0.4.0, which has no lock manager.
+        locks: the messages about global locks. None until the sender's first state has come.
         queued: the number of the recipient's last message of notifications that the sender's server has put into
-            PostgreSQL's queue. None only from 0.4.0.
+            PostgreSQL's queue.
         has_stopped: the server has no more sessions or counters to report.
     """
 
@@ -165,7 +165,7 @@ class ServerState(msgspec.Struct, array_like=True):
     notified: int = 0
     server_number: int = 0
     locks: LockMessages | None = None
-    queued: int | None = None
+    queued: int = 0
     has_stopped: bool = False
 
 

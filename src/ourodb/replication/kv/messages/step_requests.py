@@ -1,8 +1,8 @@
 """Builds the request of each kind of step, and reads the arguments that only one kind has.
 
-All steps travel as one message, ``RowRequest``, whose layout is fixed between releases. Several kinds keep different
-arguments in the same place of that message. Only this module knows which: a gateway calls the constructor of a kind,
-and a leader calls the reader of an argument.
+All steps travel as one message, ``RowRequest``. Several kinds keep different arguments in the same place of that
+message. Only this module knows which: a gateway calls the constructor of a kind, and a leader calls the reader of an
+argument.
 
 Most constructors begin with the transaction's id, the request's number, and ascending keys of one range. ``grants``
 and ``values`` have one element for each key.
@@ -33,7 +33,7 @@ def lock(
     holder_xid: int,
     free_count: int = 1,
 ) -> RowRequest:
-    """Build a ``LOCK``. With ``FIRST_FREE`` it locks ``free_count`` keys; more than one need ``FIRST_FREE_BATCHES``."""
+    """Build a ``LOCK``. With ``FIRST_FREE`` it locks ``free_count`` keys."""
     request = RowRequest(
         steps.LOCK, transaction, number, keys, grants, mode=mode, flags=flags, xid_or_number=holder_xid
     )
@@ -116,18 +116,6 @@ def commit(
     return RowRequest(steps.COMMIT, transaction, number, keys, grants, values, anchor, at_us)
 
 
-def commit_from(
-    transaction: bytes,
-    number: int,
-    keys: list[bytes],
-    grants: list[bytes],
-    values: Values,
-    anchor: bytes,
-    least_us: int,
-) -> RowRequest:
-    return RowRequest(steps.COMMIT_FROM, transaction, number, keys, grants, values, anchor, least_us)
-
-
 def ask(transaction: bytes, number: int, anchor_key: bytes) -> RowRequest:
     return RowRequest(steps.ASK, transaction, number, [anchor_key])
 
@@ -154,10 +142,11 @@ def flush(
     number: int,
     keys: list[bytes],
     grants: list[bytes],
-    values: Values,
     status_key: bytes,
     flush_number: int,
 ) -> RowRequest:
+    """Build a ``FLUSH`` of the locks on these keys."""
+    values = [steps.LOCKED] * len(keys)
     return RowRequest(
         steps.FLUSH, transaction, number, keys, grants, values, status_key, xid_or_number=flush_number
     )
@@ -254,8 +243,8 @@ def set_tenure_of_count(request: RowRequest, term: int, since: int, least_us: in
 
 
 def may_store_ceiling(request: RowRequest, term: int, since: int) -> bool:
-    """Whether a ``COUNT`` names this term and ``Range.since``. A gateway of 0.5.0 names none, and no time."""
-    return not request.at_us or (request.term, request.xid_or_number) == (term, since)
+    """Whether a ``COUNT`` names this term and ``Range.since``."""
+    return (request.term, request.xid_or_number) == (term, since)
 
 
 def counting_of(request: RowRequest) -> bytes:

@@ -18,7 +18,7 @@ from ourodb.replication.ranges.write_messages import StepKind as StepKind
 StepStatus = NewType("StepStatus", int)
 """How a step has ended. The client gets a status of ``protocol`` instead (``gateway.failures``)."""
 
-# Steps under the transaction's grant
+# Steps under the transaction's grant. The number 6 is reserved.
 
 LOCK: Final = StepKind(1)
 """Lock the keys in ``mode``. The reply has the grant's name, and the records of the first keys or of all."""
@@ -31,13 +31,11 @@ CONFIRM: Final = StepKind(4)
 PREPARE: Final = StepKind(5)
 """Lock the keys that name no grant, and replace all these locks with intents."""
 INTEND: Final = StepKind(14)
-"""As ``HOLD``, and give the keys unlogged intents, with the stamp ``at_us``. From ``RELEASE_5`` on."""
+"""As ``HOLD``, and give the keys unlogged intents, with the stamp ``at_us``."""
 COMMIT: Final = StepKind(15)
-"""Write the values of keys with unlogged intents, and the record, at exactly ``at_us``. From ``RELEASE_5`` on.
+"""Write the values of keys with unlogged intents, and the record, at exactly ``at_us``.
 If the first key is the catalog's head, the leader is the timestamp oracle, and gives a later time itself.
 """
-COMMIT_FROM: Final = StepKind(6)
-"""Below ``RELEASE_5``: lock as ``PREPARE``, and write at some time from ``at_us`` on. The reply has it."""
 ASK: Final = StepKind(7)
 """Ask whether the transaction has committed. The only key is its anchor, and the reply has the commit timestamp.
 
@@ -48,10 +46,10 @@ LOAD: Final = StepKind(8)
 RELEASE: Final = StepKind(9)
 """End a wait, and remove the locks and intents of a transaction that writes nothing after all."""
 FLUSH: Final = StepKind(17)
-"""As ``PREPARE``, but make flushed intents. From ``RELEASE_6`` on. See also ``PACKED``."""
+"""Replace the locks on the keys with flushed intents. With ``PACKED``, store values as such intents instead."""
 ROLL_BACK: Final = StepKind(18)
 """Undo the flushed locks of the requests from ``undo_from`` on, at the first positions of a span. The
-reply has the position at which to go on. From ``RELEASE_6`` on.
+reply has the position at which to go on.
 """
 
 # Steps without a grant
@@ -59,8 +57,8 @@ reply has the position at which to go on. From ``RELEASE_6`` on.
 STATUS: Final = StepKind(19)
 """Any replica asks with a status key, even after its seat has ended. The reply has a ``TransactionStatus``."""
 COUNT: Final = StepKind(16)
-"""Take numbers of the sequence at the only key. The value and the reply are those of ``protocol.COUNT``. From
-``RELEASE_7`` on, a reply with numbers has the time of their stored ceiling (u64) as its record.
+"""Take numbers of the sequence at the only key. The value and the reply are those of ``protocol.COUNT``. A reply
+with numbers has the time of their stored ceiling (u64) as its record.
 """
 RESOLVE: Final = StepKind(10)
 """Apply the intents as of ``at_us``: with the range's next entry, or at once if the request is urgent."""
@@ -84,8 +82,8 @@ LOCKED: Final = 0
 """In place of a value: the key is only locked."""
 
 PACKED: Final = 1
-"""From ``RELEASE_5`` on, the mode of a ``LOAD`` that has its first and last key, and a packed piece as its value.
-From ``RELEASE_7`` on, also that of a ``FLUSH`` with these two keys, and blocks of values.
+"""The mode of a ``LOAD`` that has its first and last key, and a packed piece as its value.
+Also that of a ``FLUSH`` with these two keys, and blocks of values.
 """
 
 # Statuses
@@ -198,7 +196,7 @@ class Reply:
 def failure(status: StepStatus, cause: str, sentence: str) -> Reply:
     """Return a reply that says why a step has failed: a short name of the cause, and a sentence for the user.
 
-    Both travel in ``detail``. A node of 0.5.0 leaves that field of a failure empty, and ignores what it gets there.
+    Both travel in ``detail``.
     """
     return Reply(status, f"{cause}:{sentence}".encode())
 

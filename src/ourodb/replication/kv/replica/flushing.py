@@ -8,7 +8,6 @@ from functools import partial
 
 from ourodb.base import limits
 from ourodb.base.ports import Store
-from ourodb.cluster.gossip import features
 from ourodb.replication.kv.messages import step_requests, steps
 from ourodb.replication.kv.messages.invalidations import end_of
 from ourodb.replication.kv.messages.protocol import SPACE_BYTES
@@ -47,13 +46,10 @@ def key_at(position: bytes) -> bytes:
 
 
 def make_flush(step: LeaderStep, table: RowLocks, store: Store, own: FlushedIntents) -> list[Mutation]:
-    """Return the mutations that store a ``FLUSH`` step's locks and values as flushed (on-disk) intents."""
+    """Return the mutations that store a ``FLUSH`` step's locks or values as flushed (on-disk) intents."""
     if step.blocks:
         return [block_piece(own.name, VALUES, block) for block in step.blocks]
-    keys, values = list(step.request.keys), list(step.request.values)
-    if values.count(steps.LOCKED) < len(values) or not step.store.view.supports(features.INTENT_BLOCKS):
-        changes = _with_locks(step, table, 0, len(keys), partial(own.single_at, store))
-        return _single_pieces(own, changes, any(values))
+    keys = list(step.request.keys)
     # A block that reached from one table or index into the next would overlap all that the transaction appends to the
     # first. So each space gets blocks of its own.
     made: list[Mutation] = []
@@ -66,7 +62,7 @@ def make_flush(step: LeaderStep, table: RowLocks, store: Store, own: FlushedInte
             > limits.MERGED_BLOCKS_MAX
         ):
             changes = _with_locks(step, table, start, end, partial(own.single_at, store))
-            made += _single_pieces(own, changes, False)
+            made += _single_pieces(own, changes)
         else:
             changes = _with_locks(step, table, start, end, Cursor(store, own.locks).cell_at)
             made += _block_pieces(own, LOCKS, changes)
@@ -84,7 +80,7 @@ def _with_locks(
     """
     request, grant = step.request, table.grant_of(step.transaction)
     number = step_requests.number_of_flush(request)
-    given, values = list(request.keys), list(request.values)
+    given = list(request.keys)
     keys: list[bytes] = []
     intents: list[bytes | None] = []
     # The keys of one LOCK share their list of locks, and so mostly get the same intent as the key before.
@@ -94,23 +90,22 @@ def _with_locks(
         before, in_memory = intent_at(step.positions[at]), table.locks_at(step.positions[at])
         if before and flush_number_of(before) >= number:
             continue
-        is_plain = not before and isinstance(values[at], int)
-        if not is_plain or in_memory is not shared:
+        if before or in_memory is not shared:
             locks = locks_of(before) if before else []
             for lock in in_memory:
                 if lock.grant is grant and (not locks or locks[-1][0] < lock.mode):
                     locks.append((lock.mode, lock.request_number, lock.holder_xid))
-            intent = encode_intent(number, locks, values[at]) if locks else b""
-            shared = in_memory if is_plain else None
+            intent = encode_intent(number, locks, steps.LOCKED) if locks else b""
+            shared = None if before else in_memory
         if intent:
             keys.append(given[at])
             intents.append(intent)
     return keys, intents
 
 
-def _single_pieces(own: FlushedIntents, changes: _Changes, has_values: bool) -> list[Mutation]:
+def _single_pieces(own: FlushedIntents, changes: _Changes) -> list[Mutation]:
     keys, intents = changes
-    return [flushed_piece(own.name, keys, intents, has_values)] if keys else []
+    return [flushed_piece(own.name, keys, intents, False)] if keys else []
 
 
 def _block_pieces(own: FlushedIntents, layer: int, changes: _Changes) -> list[Mutation]:
@@ -128,7 +123,7 @@ def make_rollback(
         singles, parts: some of the transaction's single intents, and parts of its blocks of locks.
     """
     pairs = [(key_at(position), intent) for position, intent in singles]
-    made = _single_pieces(own, _without_locks(pairs, undo_from, undo_until), False)
+    made = _single_pieces(own, _without_locks(pairs, undo_from, undo_until))
     for part in parts:
         cells = [cell or b"" for cell in decode_cells(part.piece())]
         keys, intents = _without_locks(list(zip(cells[::2], cells[1::2], strict=True)), undo_from, undo_until)
@@ -164,5 +159,5 @@ def make_resolution(flushed: FlushedIntents, batch: Batch) -> list[Mutation]:
     written = [key for at, key in enumerate(keys) if has_write(found[at][1])]
     values = [written_value(intent) for _, intent in found if has_write(intent)]
     made = [rows_piece(flushed.table, written, values, flushed.commit_us)] if written else []
-    made += _single_pieces(flushed, (keys, [None] * len(keys)), False)
+    made += _single_pieces(flushed, (keys, [None] * len(keys)))
     return made + [resolved_piece(flushed.name, part, flushed.commit_us) for part in batch.parts]

@@ -17,7 +17,7 @@ from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents, In
 from ourodb.replication.ranges.replica.row_locks import RowLocks
 from ourodb.storage.records.keys import ROW_BYTE
 
-_FOR_ONE_LEADER: Final = (steps.LOCK, steps.INTEND)
+_FOR_ONE_LEADER: Final = (steps.LOCK, steps.INTEND, steps.LOAD)
 """The steps whose requests name the only leader that may carry them out."""
 
 
@@ -57,11 +57,11 @@ class GrantedStep:
         Such a request may be a delayed copy that the transaction has since cancelled. Only the addressed leader has
         seen the later requests, so ``is_late`` can't tell here, and the step must be refused.
 
-        A load names its leader too, except from a gateway of 0.5.0. Its grant may have passed to a leader that doesn't
-        know up to when change scans have read, and that could give the rows a time which no later scan covers.
+        A load names its leader too. Its grant may have passed to a leader that doesn't know up to when change scans
+        have read, and that could give the rows a time which no later scan covers.
         """
-        request, replica, kind = self.step.request, self.step.replica, self.step.kind
-        names_one = kind in _FOR_ONE_LEADER or (kind == steps.LOAD and request.term > 0)
+        request, replica = self.step.request, self.step.replica
+        names_one = self.step.kind in _FOR_ONE_LEADER
         return names_one and (request.term != replica.term or request.since != replica.range.since)
 
     def has_lost(self) -> bool:

@@ -16,7 +16,6 @@ from functools import partial
 
 from ourodb.base import limits
 from ourodb.base.ports import Scheduler, Store, value_of
-from ourodb.cluster.gossip import features
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import OuroError, RequestError
@@ -198,8 +197,7 @@ class IntentResolver:
             return
         # A failed read or write of the store may be ignored here, since the periodic ``check`` starts this work again.
         with suppress(OuroError):
-            skips_locks = self._peers.supports(features.INTENT_BLOCKS)
-            flushed.skip_resolved(self._store, range_.start, range_.end, skips_locks)
+            flushed.skip_resolved(self._store, range_.start, range_.end)
             if not flushed.has_values:
                 self._forget(replica, flushed)
             elif replica.leads and len(self._resolving) < limits.RESOLUTIONS_AT_ONCE_MAX:

@@ -16,7 +16,6 @@ from __future__ import annotations
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.replication.kv.messages import steps
@@ -30,8 +29,8 @@ from ourodb.replication.ranges.write_messages import RowRequest
 
 def node_of(view: ClusterView, transaction: bytes) -> NodeId:
     """Return the node that coordinates a transaction, or ``NOBODY`` if its server's seat (registration) has ended."""
-    number = steps.seat_of(transaction)
-    return view.seats.get(number, view.seat).node if view.seat_stands(number) else NOBODY
+    seat = view.seats.get(steps.seat_of(transaction))
+    return NOBODY if seat is None else seat.node
 
 
 def largest_holders(counts: dict[bytes, int]) -> list[bytes]:
@@ -85,16 +84,12 @@ class LockRoom:
         flags: int = lock.flags
         locks_one = len(lock.keys) == 1 or (bool(flags & FIRST_FREE) and free_count_of(lock) == 1)
         is_batch = bool(flags & NO_WAIT) and not locks_one
-        # Until all nodes are upgraded, a gateway of 0.5.0 can't be asked to move locks to disk. Nothing else would
-        # bound its locks, so refuse every request at twice the budget.
-        is_overrun = size >= 2 * most and not self._store.view.supports(features.FLUSH_REQUESTS)
-        return bool(flags & steps.CAN_FLUSH) or (is_batch and size >= most) or is_overrun
+        return bool(flags & steps.CAN_FLUSH) or (is_batch and size >= most)
 
     def check(self, tables: list[RowLocks], now_ms: int) -> None:
         """Measure the node's lock tables. If memory is short, ask the largest holders to move their locks to disk."""
         self.size = sum([table.size for table in tables])
-        may_ask = now_ms >= self._next_request_ms and self._store.view.supports(features.FLUSH_REQUESTS)
-        if may_ask and self.is_short(self.size):
+        if now_ms >= self._next_request_ms and self.is_short(self.size):
             self._next_request_ms = now_ms + limits.FLUSH_REQUEST_MS
             self._request_flushes(tables)
 

@@ -9,7 +9,6 @@ loses its locks, and aborts.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -22,7 +21,6 @@ from ourodb.replication.kv.replica.counters import Counters
 from ourodb.replication.kv.replica.granted_step import GrantedStep
 from ourodb.replication.kv.replica.intent_resolver import IntentResolver, tell_status
 from ourodb.replication.kv.replica.leader_step import LatestCommit, LeaderStep
-from ourodb.replication.kv.replica.load_meters import LoadMeter
 from ourodb.replication.kv.replica.lock_losses import LockLosses
 from ourodb.replication.kv.replica.lock_room import LockRoom
 from ourodb.replication.kv.replica.lock_wait import LockWait
@@ -67,13 +65,7 @@ class LockServer:
         oracle_host: OracleHost,
         random: Random,
         keys_max: int,
-        load_meter: Callable[[], LoadMeter],
     ) -> None:
-        """
-        Args:
-            load_meter: returns the meter for the cluster's present mode: one PostgreSQL server, or one on each node.
-        """
-        self._load_meter = load_meter
         self._oracle_host = oracle_host
         self.shared = shared
         self.notices = notices
@@ -139,13 +131,13 @@ class LockServer:
         lease = self._lease_of(step.transaction)
         lease.until_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
         if step.kind in _WORK:
-            self._load_meter().note_step(replica, step.positions)
+            self._store.count(replica, step.positions[0])
         if step.kind in (steps.COMMIT, steps.RESOLVE):
             self._latest_commit.note(request)
         if step.kind in SETTLING:
             settle(step)
         elif step.kind == steps.COUNT:
-            self._load_meter().note_request(replica, step.positions[0])
+            self._store.count(replica, step.positions[0])
             self._counters.count(step)
             self._alarm.arm()
         elif lease.omits(step.transaction):

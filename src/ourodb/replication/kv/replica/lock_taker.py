@@ -59,10 +59,9 @@ class LockTaker:
         A deposed leader may return stale values. For a locked key the commit notices that, since the next leader lacks
         the lock. Nothing would notice it for a key without a lock. ``FIRST_FREE`` (lock only the first free rows) is
         exempt once it has locked a row: for the deleted rows that it has skipped, the leader's earlier check of its
-        leadership suffices, which holds until the timestamp oracle begins a new period (era). A single server has no
-        eras, and so no exemption.
+        leadership suffices, which holds until the timestamp oracle begins a new period (era).
         """
-        return not self._keeps_all and not (self._free_count > 0 and self._granted.step.request.era != 0)
+        return not self._keeps_all and not self._free_count
 
     def lock_and_read(self, wait: LockWait) -> bool:
         """Lock and read the remaining keys of a ``LOCK``, until all are done or the reply is full.

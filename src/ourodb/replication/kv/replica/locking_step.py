@@ -26,7 +26,7 @@ from ourodb.replication.ranges.replica.row_locks import RowGrant
 
 _NAMING_GRANTS: Final = (steps.LOCK, steps.HOLD, steps.INTEND)
 """The steps whose locks stay in memory. Their reply has the grant's name, by which later steps refer to the locks."""
-_LOCKING_WRITES: Final = (steps.HOLD, steps.INTEND, steps.PREPARE, steps.FLUSH, steps.COMMIT_FROM)
+_LOCKING_WRITES: Final = (steps.HOLD, steps.INTEND, steps.PREPARE, steps.FLUSH)
 """The steps that lock the written keys which the transaction doesn't hold yet."""
 
 
@@ -127,11 +127,9 @@ class LockingStep:
             EntryWriter(granted).write(step_entries.load_entry)
         elif kind == steps.FLUSH:
             EntryWriter(granted).write(step_entries.flush_entry)
-        elif kind == steps.ROLL_BACK:
-            EntryWriter(granted).roll_back()
         else:
-            assert kind == steps.COMMIT_FROM, kind
-            EntryWriter(granted).write(step_entries.commit_from_entry)
+            assert kind == steps.ROLL_BACK, kind
+            EntryWriter(granted).roll_back()
 
     def _name_grant(self) -> None:
         grant = self._granted.grant

@@ -58,7 +58,6 @@ from ourodb.replication.kv.replica.flushed_reads import (
     scan_up_to,
 )
 from ourodb.replication.kv.replica.leader_step import intents_of
-from ourodb.replication.kv.replica.load_meters import LoadMeter
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_POSITION, OracleHost
 from ourodb.replication.kv.replica.versions import EVER_US, Versions, is_long_get
@@ -95,9 +94,7 @@ class SeatReadServer:
         ports: Ports,
         oracle_host: OracleHost,
         lock_server: LockServer,
-        load_meter: Callable[[], LoadMeter],
     ) -> None:
-        self._load_meter = load_meter
         self._lock_server = lock_server
         self._resolver = lock_server.resolver
         self._peers = peers
@@ -301,7 +298,7 @@ class SeatReadServer:
             except OuroError as error:
                 _reply_broken(done, error)
         if oracle is not None:
-            self._load_meter().note_request(replica, CEILING_POSITION)
+            self._store.count(replica, CEILING_POSITION)
             oracle.answer(question.seat, request, done)
 
     def _read(self, replica: RangeReplica, question: Question, item: Get | Scan, done: OnReadReply) -> None:
@@ -327,9 +324,8 @@ class SeatReadServer:
         self, replica: RangeReplica, question: Question, item: Get | Scan, done: OnReadReply
     ) -> None:
         answer = _answer_of(replica)
-        self._store.affinity.note_read(replica.range.id)
         if not question.index:
-            self._load_meter().note_request(replica, _first_position(item))
+            self._store.count(replica, _first_position(item))
         if 0 < answer.index <= question.applied:
             answer.outcome = LEFT
             done(answer)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from ourodb.base import limits
 from ourodb.base.ports import DiskRoom
-from ourodb.cluster.gossip import features
 from ourodb.replication.kv.messages import step_requests, steps
 from ourodb.replication.kv.messages.protocol import is_catalog_key
 from ourodb.replication.kv.replica.flushing import make_flush, make_rollback
@@ -17,7 +16,7 @@ from ourodb.replication.kv.replica.leader_step import LeaderStep
 from ourodb.replication.messages import NotLeading
 from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents
 from ourodb.replication.ranges.replica.intents import intent_table_change, intent_table_row
-from ourodb.replication.ranges.replica.pieces import expanded, intent_piece, loaded_piece, rows_piece
+from ourodb.replication.ranges.replica.pieces import intent_piece, loaded_piece, rows_piece
 from ourodb.replication.ranges.replica.transaction_records import WRITES, Record, RowIntent
 from ourodb.storage.records.mutation import Mutation
 
@@ -42,7 +41,7 @@ def prepare_entry(granted: GrantedStep) -> list[Mutation]:
     for mode, (keys, values) in by_mode.items():
         row = intent_table_row(RowIntent(first, b"", False, mode | request.mode))
         made.append(intent_piece(granted.incarnation, intent_table, step.transaction, keys, values, row))
-    return _for_all_members(granted, made)
+    return made
 
 
 def commit_entry(granted: GrantedStep, at_us: int) -> list[Mutation]:
@@ -53,7 +52,9 @@ def commit_entry(granted: GrantedStep, at_us: int) -> list[Mutation]:
     """
     if _is_closed(granted, at_us) or not _has_intended(granted):
         raise NotLeading(0)
-    return _rows_and_record(granted, at_us)
+    request, record = granted.step.request, intent_table_row(Record([]), at_us)
+    change = intent_table_change(granted.intents.incarnation, request.anchor, request.transaction, record)
+    return [*_rows(granted, at_us), change]
 
 
 def _is_closed(granted: GrantedStep, at_us: int) -> bool:
@@ -75,28 +76,11 @@ def _has_intended(granted: GrantedStep) -> bool:
     return written == grant.intended and all(map(grant.modes.__contains__, written))
 
 
-def commit_from_entry(granted: GrantedStep) -> list[Mutation]:
-    """Return the rows and the transaction record of a commit that has no timestamp from the oracle.
-
-    The time 1 is a placeholder: the leader gives the mutations the time of their log entry.
-    """
-    return _rows_and_record(granted, 1)
-
-
-def _rows_and_record(granted: GrantedStep, at_us: int) -> list[Mutation]:
-    step, made = granted.step, _rows(granted, at_us)
-    record = intent_table_row(Record([]), at_us)
-    made.append(
-        intent_table_change(granted.intents.incarnation, step.request.anchor, step.transaction, record)
-    )
-    return _for_all_members(granted, made)
-
-
 def load_entry(granted: GrantedStep) -> list[Mutation]:
     piece = step_requests.packed_piece_of(granted.step.request)
     if piece is None:
-        return _for_all_members(granted, _rows(granted, 1))
-    return _for_all_members(granted, [loaded_piece(granted.incarnation, granted.step.positions[0], piece)])
+        return _rows(granted, 1)
+    return [loaded_piece(granted.incarnation, granted.step.positions[0], piece)]
 
 
 def _rows(granted: GrantedStep, at_us: int) -> list[Mutation]:
@@ -109,15 +93,6 @@ def _rows(granted: GrantedStep, at_us: int) -> list[Mutation]:
     if len(values) < len(keys):
         keys = [key for at, key in enumerate(keys) if not isinstance(given[at], int)]
     return [rows_piece(granted.incarnation, keys, values, at_us)] if keys else []
-
-
-def _for_all_members(granted: GrantedStep, made: list[Mutation]) -> list[Mutation]:
-    """Return the mutations in a form that every node can apply.
-
-    A *piece* packs many keys into one mutation. While some node may run a release without pieces, each piece is
-    expanded into one mutation for each key.
-    """
-    return made if granted.step.store.view.supports(features.PIECES) else expanded(made)
 
 
 def flush_entry(granted: GrantedStep) -> list[Mutation]:

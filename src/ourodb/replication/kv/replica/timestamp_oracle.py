@@ -9,9 +9,9 @@ An *era* is the period for which one check of leadership holds. A new one begins
 relies on a leader that may lack some locks. So no other leader has given a lock or taken a write in the era in which a
 majority has confirmed a range's leader.
 
-While all nodes serve, it also gives the moments. It keeps each commit's *invalidation* in memory, and a request's
-answer has those that the gateway lacks. It leads the range of the catalog's *head*, so the head's commit takes its time
-here. Later timestamp requests wait for that one entry, and name the new head.
+It also gives the moments. It keeps each commit's *invalidation* in memory, and a request's answer has those that the
+gateway lacks. It leads the range of the catalog's *head*, so the head's commit takes its time here.
+Later timestamp requests wait for that one entry, and name the new head.
 
 Source: the timestamp oracle of Peng and Dabek 2010, "Large-scale incremental processing".
 See docs/internals/commit.md for the departures from it.

@@ -21,5 +21,4 @@ neighbours merge again (``auto_merge``); ``range_merge`` has the protocol.
 **Load.** Each node counts the requests of the ranges that it leads (``load``). One busy node collects these counts
 (``load_balancer``), and plans transfers and splits for all (``load_plan``). A range is split where its requests divide
 in half (``sampled_keys``).
-A range of PostgreSQL's is led by the node that keeps locking and writing it (``affinity``).
 """

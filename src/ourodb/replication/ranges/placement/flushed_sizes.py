@@ -5,7 +5,7 @@ size, its split point and the test of a merge all use this one measure, or they 
 
 Only the heads of blocks are decoded, and a block counts for the range of its last key. Locks and blocks of deletions
 weigh nothing, or a large ``DELETE`` would split the ranges that it empties. Single intents weigh nothing either: they
-have values only during an upgrade.
+have values only if 0.5.0's format has stored them.
 """
 
 from __future__ import annotations

@@ -6,17 +6,15 @@ stay quiet while they hear its census. Two planners at once can't do harm, as th
 
 Each leader tells which replicas could succeed it, and where its range's requests divide in half. A leadership stays
 near its clients: it goes only to a node of the same data centre, or to one a short round trip away, and never out of
-the data centre that the range prefers. A range whose steps come from one replica's node goes to that node, and stays
-there (``affinity``).
+the data centre that the range prefers.
 
-While all nodes serve PostgreSQL, the timestamp oracle's range gives up all other keys. It keeps its leader, since a new
-one empties every server's cache. In a large cluster that node leads no other busy range.
+The range of PostgreSQL's timestamp oracle gives up all other keys. It keeps its leader, since a new one empties every
+server's cache. In a large cluster that node leads no other busy range.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -24,7 +22,6 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.commands import Command, LeadRange, PlaceRanges, SplitRange
 from ourodb.cluster.metadata.ranges import ORACLE_KEYS_END, going_nodes, replicas_led_by
 from ourodb.cluster.metadata.view import ClusterView
@@ -33,7 +30,6 @@ from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.replication.peers import Peers
-from ourodb.replication.ranges.placement.affinity import Affinity
 from ourodb.replication.ranges.placement.load import Loads
 from ourodb.replication.ranges.placement.load_plan import LoadPlan, RangeLoad, Step
 from ourodb.replication.ranges.placement.replica_changes import Submit
@@ -70,14 +66,8 @@ def _may_transfer(replica: RangeReplica) -> bool:
     return replica.may_split and not replica.locks.are_many
 
 
-def _has_long_holder(replica: RangeReplica, now_ms: int) -> bool:
-    """Whether a transaction has held locks for so long that a transfer would keep new ones waiting."""
-    since_ms = None if replica.row_locks is None else replica.row_locks.held_since_ms
-    return since_ms is not None and now_ms - since_ms > limits.AFFINITY_PAUSE_MS
-
-
-def _is_oracle(view: ClusterView, range_: Range) -> bool:
-    return view.all_serve and range_.keyspace == POSTGRES_KEYSPACE and range_.start == FIRST_BOUND
+def _is_oracle(range_: Range) -> bool:
+    return range_.keyspace == POSTGRES_KEYSPACE and range_.start == FIRST_BOUND
 
 
 class LoadBalancer:
@@ -90,7 +80,6 @@ class LoadBalancer:
         peers: Peers,
         loads: Loads,
         sampled: SampledKeys,
-        affinity: Affinity,
         submit: Submit,
     ) -> None:
         self._replicas = replicas
@@ -98,9 +87,6 @@ class LoadBalancer:
         self._peers = peers
         self._loads = loads
         self._sampled = sampled
-        self._affinity = affinity
-        affinity.transfer = self._follow_client
-        self._next_follow_ms = 0
         self._submit = submit
         self._ticks = 0
         self._next_tick = TICKS
@@ -145,10 +131,9 @@ class LoadBalancer:
     def _state_of(self, replica: RangeReplica, rate: float) -> CopyState:
         view, range_, me = self._view(), replica.range, self._peers.me
         positions = [position for position in self._sampled.positions(range_.id) if range_.has(position)]
-        is_local = not view.all_serve and self._affinity.is_local(range_.id)
-        if is_local or not _may_transfer(replica):
-            return CopyState(range_.id, me, per_second=rate, is_local=is_local)
-        if _is_oracle(view, range_):
+        if not _may_transfer(replica):
+            return CopyState(range_.id, me, per_second=rate)
+        if _is_oracle(range_):
             # Cold halves would be merged again, and a merge empties every server's cache.
             is_due = range_.has(ORACLE_KEYS_END) and rate * SPLIT_PARTS >= BUSY
             return CopyState(range_.id, me, per_second=rate, split_at=ORACLE_KEYS_END if is_due else None)
@@ -157,23 +142,6 @@ class LoadBalancer:
             at = None
         successors = tuple(self._successors(range_.id))
         return CopyState(range_.id, me, per_second=rate, successors=successors, split_at=at)
-
-    def _follow_client(self, number: int, node: NodeId) -> bool:
-        replica, peers = self._replicas[number], self._peers
-        if (
-            not peers.supports(features.LEADERS_NEAR_CLIENTS)
-            or peers.now_ms() < self._next_follow_ms
-            or not _may_transfer(replica)
-            or replica.range.nodes[0] == node
-            or node not in self._successors(number)
-            or _has_long_holder(replica, peers.now_ms())
-        ):
-            return False
-        self._next_follow_ms = peers.now_ms() + limits.AFFINITY_PAUSE_MS
-        log.info("a leadership follows its client", range=number, node=node)
-        # If the log refuses, further steps ask again.
-        peers.later(partial(self._submit, LeadRange(number, node), lambda outcome: None))
-        return True
 
     def _successors(self, number: int) -> list[NodeId]:
         """The live nodes that could lead a range instead of this one."""
@@ -237,21 +205,16 @@ class LoadBalancer:
         givers = {state.range: state.leader for reported in led.values() for state in reported}
         due = [step for step in steps if givers[step.range] in self._watched]
         self._watched = {givers[step.range] for step in steps} | {step.successor for step in due}
-        if due and not self._peers.supports(features.TRAVELLING_LOCKS):
-            # Locks don't travel with a leadership yet, so each transfer holds transactions up.
-            due, self._watched = due[:1], set()
         self._submit_all([self._command_for(view, step) for step in due])
 
     def _plan(
         self, view: ClusterView, led: Mapping[NodeId, Sequence[CopyState]], fixed: Sequence[RangeLoad]
     ) -> list[Step]:
         going = going_nodes(view)
-        # A node that is busy as the only gateway gives nothing away, so the others balance among themselves.
         nodes = {
             node: None
-            for node, reported in led.items()
+            for node in led
             if node not in going and self._is_well(node) and view.members[node].tokens
-            if sum(state.per_second for state in reported if state.is_local) < BUSY
         }
         ranges, oracle, steps = list(fixed), NOBODY, []
         takeovers, self._takeovers = self._takeovers, {}
@@ -267,12 +230,11 @@ class LoadBalancer:
                 is_leaving = self._ticks - self._takeovers[takeover] < TAKEOVER_TICKS
             if is_leaving:
                 each = RangeLoad(each.range, preferred, each.rate)
-            if _is_oracle(view, range_):
+            if _is_oracle(range_):
                 oracle = each.leader if len(nodes) >= limits.DEDICATED_ORACLE_NODES_MIN else NOBODY
                 steps = [Step(each.range, split_at=each.split_at)] if each.split_at else []
                 each = each._replace(split_at=None)
-            if not state.is_local:
-                ranges.append(each)
+            ranges.append(each)
         is_settled = not (
             view.move or view.wishes or any(one.target_replicas for one in view.ranges.values())
         )

@@ -15,8 +15,6 @@ A probe is a PING with the request number ``PROBE``, and its answer has the same
 
     u64 the prober's clock (ms) | u8 the sender suspects the receiver | i32 its fsync (ms; -1: unknown) | padding
 
-An older release answers as to any PING, and so takes no part.
-
 Source: RFC 3550, section 6.4.1 (jitter); Huang et al. 2017, "Gray Failure: The Achilles' Heel of Cloud-Scale Systems".
 """
 

@@ -269,7 +269,6 @@ function showPostgres(postgres) {
   const command = $("postgres").querySelector("pre");
   const text = `psql '${postgres.url}'`;
   if (command.textContent !== text) command.textContent = text;
-  showActivity(postgres.activity);
   showServers(postgres.servers ?? []);
   showCpu(postgres.cpu ?? []);
   showHotSpots(postgres);
@@ -308,26 +307,6 @@ function showCpu(nodes) {
 function showHotSpots({ hot_tables: tables, hot_rows: rows }) {
   list("hot-tables", tables, (one) => [cell(fullName(one), ""), cell(numbers.format(one.read_per_s)), cell(numbers.format(one.written_per_s))]);
   list("hot-rows", rows, (one) => [cell(`${fullName(one)}${one.index ? `, index ${one.index}` : ""}`, ""), cell(numbers.format(one.waiting)), cell(`node ${one.node}`)]);
-}
-
-const WAITS = { read: "reads", lock: "row locks", transaction: "other transactions", commit: "commits", load: "loads" };
-
-function showActivity(activity) {
-  $("activity").hidden = $("waits").hidden = !activity;
-  if (!activity) return;
-  const figures = [
-    ["Statements/s", numbers.format(activity.statements_per_s)],
-    ["A statement takes", milliseconds(activity.statement_ms)],
-    ["Commits/s", numbers.format(activity.commits_per_s)],
-    ["Aborts/s", numbers.format(activity.aborts_per_s)],
-    ["Errors/s", numbers.format(activity.errors_per_s)],
-    ["Waiting for a row", numbers.format(activity.blocked)],
-  ];
-  fill($("activity"), ...figures.map(([name, value]) => make("div", {}, make("dt", {}, name), make("dd", {}, value))));
-  const waits = Object.entries(activity.waits)
-    .filter(([, { ms }]) => ms != null)
-    .map(([cause, { waits_per_s, ms }]) => `${WAITS[cause] ?? cause} (${numbers.format(waits_per_s)} a second, ${milliseconds(ms)} each)`);
-  fill($("waits"), waits.length ? `Sessions have waited for ${listed.format(waits)}.` : "No wait has ended in the last seconds.");
 }
 
 const fullName = ({ database, schema, name }) => `${database}.${schema}.${name}`;

@@ -1,10 +1,10 @@
-"""The workload ``open``: open transactions, in the bytes that PostgreSQL's extension sends to the seat's gateway.
-In ``open-all`` all nodes serve, or some run extra gateways for the servers of the others.
+"""The workload ``open``: open transactions, in the bytes that PostgreSQL's extension sends to its gateway.
+All nodes serve, or some run extra gateways for the servers of the others.
 
-``servers``       stands for the seat on every node, and connects clients to gateways, deposed ones too
+``servers``       stands for a seat on every node, and connects clients to gateways, deposed ones too
 ``backend``       a transaction's requests, and its transcript for ``checkers.transcripts``
 ``cache``         a twin of the rows that a server's backends share
-``peer_server``   a twin of one server among many: its invalidations, its launcher and its applier
+``peer_server``   a twin of one server: its invalidations, its launcher and its applier
 ``applications``  a bank, lists, unique names, foreign keys and rebuilt tables, each with its own check
 ``operator``      changes seats, ranges and clocks
 ``archiver``      a twin of the job that takes the change log, in the workload ``change-log``

@@ -111,7 +111,7 @@ class Bank:
             yield from backend.lock(KEY_SHARE, key)
         yield from _lock_and_undo(backend, [key])
         yield backend.think()
-        other = Backend(backend.connection.another(), backend.cache, number, backend.random)
+        other = backend.another()
         with suppress(Failed):
             yield from other.lock(NO_KEY_UPDATE, key)
         other.connection.close()
@@ -301,7 +301,7 @@ class Rebuilds:
 
 
 class Sequences:
-    """Sequences, which count only while all nodes serve. A client may give the rest of its numbers back."""
+    """Sequences. A client may give the rest of its numbers back."""
 
     def __init__(self) -> None:
         self.borders = [key_of(SEQUENCES), key_of(SEQUENCES, 2)]
@@ -315,8 +315,6 @@ class Sequences:
             yield from backend.create_sequence(key)
 
     def take_numbers(self, backend: Backend, operation: Operation) -> Script[None]:
-        if backend.server is None:
-            return
         random, loop = backend.random, backend.connection.world.loop
         key, asked_ns = random.choice(list(self._counts)), loop.now_ns
         first, count, ticket = yield from backend.count(key, random.choice((1, 1, 4, 40)))
@@ -338,7 +336,7 @@ class Sequences:
 
 
 class Queue:
-    """Workers take the first free jobs, as ``SKIP LOCKED`` with a ``LIMIT`` does. That needs a finished upgrade.
+    """Workers take the first free jobs, as ``SKIP LOCKED`` with a ``LIMIT`` does.
 
     Each set of jobs goes to one worker, whose second connection is its only rival. So the right answer is known.
     """
@@ -362,7 +360,7 @@ class Queue:
             return
         random, number, keys = backend.random, backend.transcript.number, self._sets.pop()
         held, count = random.choice(keys), random.between(1, len(keys))
-        rival = Backend(backend.connection.another(), backend.cache, number, random)
+        rival = backend.another()
         try:
             yield from rival.lock(UPDATE, held)
             if random.one_in(2):

@@ -150,7 +150,7 @@ class Archiver:
         self._position_us, self._archived_ns = segment.at_us, asked_ns
         versions = self._restored.versions()
         self._unjudged.append((segment, versions))
-        transcript = Transcript(0, connection.seat, all_serve=connection.gateway.servers is not None)
+        transcript = Transcript(0, connection.seat)
         for first, end in OF_CLIENTS:
             look = Look({}, asked_ns, self._world.loop.now_ns, segment.at_us, (first, end))
             look.rows.update((key, value) for key, (_, value) in versions.items() if first <= key < end)

@@ -61,22 +61,25 @@ def accepted(answer: Answer) -> Answer:
     return answer
 
 
-def _await_entry(server: PeerServer, number: int) -> Script[None]:
-    if not (yield from server.await_entry(number)):
-        raise Failed(FAILURES[CLOSED])
-
-
 class Backend:
     """One transaction on a connection. Its scripts raise ``Failed``."""
 
-    def __init__(self, connection: Connection, cache: Cache, number: int, random: Chance) -> None:
+    def __init__(
+        self,
+        connection: Connection,
+        servers: Mapping[int, PeerServer],
+        cache: Cache,
+        number: int,
+        random: Chance,
+    ) -> None:
         self.connection = connection
         self.cache = cache
         self.random = random
         self.transcript = Transcript(number, connection.seat)
         self.transcript.extra_seat = connection.extra_seat
-        self.servers: Mapping[int, PeerServer] = {}
-        """By their seats, those that have run while all nodes served."""
+        self.servers = servers
+        """All that have run, by their seats."""
+        self.server = servers[connection.seat]
         self.adds_entry = False
         """Its commit changes the catalog, even without a fate."""
         self.stalls = False
@@ -93,9 +96,11 @@ class Backend:
         self._confirmed_until_ns = 0
         self._loaded: set[bytes] = set()
 
-    @property
-    def server(self) -> PeerServer | None:
-        return self.servers.get(self.connection.seat)
+    def another(self) -> Backend:
+        """Return a rival on the same server. No checker reads its transcript."""
+        return Backend(
+            self.connection.another(), self.servers, self.cache, self.transcript.number, self.random
+        )
 
     def think(self) -> Promise[None]:
         """Pause between two statements."""
@@ -108,46 +113,39 @@ class Backend:
             yield self.think()
 
     def _ask(self, verb: ClientVerb, cells: Sequence[bytes | None] = (), **fields: int) -> Script[Answer]:
-        if self.server is not None:
-            self.server.name_last_timestamp(self.connection)
+        self.server.name_last_timestamp(self.connection)
         return accepted((yield self.connection.ask(verb, cells, **fields)))
 
-    # Among many servers
+    # The catalog, and sequences
 
     def log_in(self) -> Script[None]:
-        server = self.server
-        if server is not None and not (yield from server.wait_until(lambda: server.is_open)):
+        if not (yield from self.server.wait_until(lambda: self.server.is_open)):
             raise Failed(FAILURES[CLOSED])
 
-    def _catch_up(self, server: PeerServer, least_us: int) -> Script[None]:
-        if least_us > server.applied_us:
-            accepted((yield from server.ask_for_invalidations(self.connection, least_us)))
-        yield from _await_entry(server, server.head)
+    def _await_entry(self, number: int) -> Script[None]:
+        if not (yield from self.server.await_entry(number)):
+            raise Failed(FAILURES[CLOSED])
 
-    def _fix_among_servers(self, server: PeerServer) -> Script[None]:
-        if self._loop.now_ns < self._confirmed_until_ns:
-            yield from self._catch_up(server, server.last_commit_us)
-        else:
-            self._moment_ns = self._loop.now_ns
-            accepted((yield from server.ask_for_invalidations(self.connection, protocol.NEW)))
-        self._moment = server.applied_us
-        yield from _await_entry(server, server.head)
+    def _catch_up(self, least_us: int) -> Script[None]:
+        if least_us > self.server.applied_us:
+            accepted((yield from self.server.ask_for_invalidations(self.connection, least_us)))
+        yield from self._await_entry(self.server.head)
 
-    def _begin_entry(self, server: PeerServer) -> Script[Rows]:
+    def _begin_entry(self) -> Script[Rows]:
         """Lock the catalog's head, and return the writes of the next entry."""
         answer = yield from self._lock(protocol.UPDATE, [protocol.HEAD_KEY])
         self.transcript.entry = 1 + number_in(answer.cells[0])
-        yield from _await_entry(server, self.transcript.entry - 1)
+        yield from self._await_entry(self.transcript.entry - 1)
         head = self.transcript.entry.to_bytes(8, "big")
         writes: Rows = {protocol.HEAD_KEY: head}
         for place, piece in enumerate(pieces_of(self.transcript.number), 1):
             writes[protocol.ENTRIES + head + place.to_bytes(4, "big")] = piece
         return writes
 
-    def _end_entry(self, server: PeerServer) -> Script[None]:
+    def _end_entry(self) -> Script[None]:
         """Commit locally, and wait for the other servers."""
         entry = self.transcript.entry
-        server.adopted = max(server.adopted, entry)
+        self.server.adopted = max(self.server.adopted, entry)
         if (
             yield self.connection.first.ask(protocol.BROADCAST_LOCKS, (), moment=entry)
         ).status == protocol.OK:
@@ -174,11 +172,8 @@ class Backend:
     def take_moment(self) -> Script[None]:
         """Without this, the first read takes the moment."""
         self._moment_ns = self._loop.now_ns
-        if self.server is None:
-            self._moment = (yield from self._ask(protocol.MOMENT)).moment
-        else:
-            self._confirmed_until_ns = 0
-            yield from self._fix_moment()
+        self._confirmed_until_ns = 0
+        yield from self._fix_moment()
         self._note({})
 
     def nest(self) -> Script[None]:
@@ -187,39 +182,29 @@ class Backend:
         self._moment, self._confirmed_until_ns = protocol.NEW, self._loop.now_ns + CONFIRMED_NS
         yield self.think()
 
-    def _heard_us(self) -> int:
-        server = self.server
-        return self.connection.heard_us.get(self.connection.seat, 0) if server is None else server.applied_us
-
     def _fix_moment(self) -> Script[None]:
-        if self.server is not None:
-            yield from self._fix_among_servers(self.server)
-        elif self._loop.now_ns < self._confirmed_until_ns:
-            self._moment = self._heard_us()
+        server = self.server
+        if self._loop.now_ns < self._confirmed_until_ns:
+            yield from self._catch_up(server.last_commit_us)
         else:
-            yield from self._read(protocol.MOMENT, ())
+            self._moment_ns = self._loop.now_ns
+            accepted((yield from server.ask_for_invalidations(self.connection, protocol.NEW)))
+        self._moment = server.applied_us
+        yield from self._await_entry(server.head)
 
     def _look(self, spans: list[Span]) -> Script[tuple[Rows, list[Span]]]:
         """The cache's rows and holes. A hit counts only under a moment that was confirmed before the look."""
         if self._moment == protocol.NEW:
-            if self.cache.read(spans[:1], self._heard_us())[1] == spans[:1]:
+            if self.cache.read(spans[:1], self.server.applied_us)[1] == spans[:1]:
                 return {}, spans
             yield from self._fix_moment()
             yield from self._lag()
         return self.cache.read(spans, self._moment)
 
     def _read(self, verb: ClientVerb, cells: Sequence[bytes], **fields: int) -> Script[Answer]:
-        if self._moment == protocol.NEW and self.server is not None:
+        if self._moment == protocol.NEW:
             yield from self._fix_moment()
-        moment = self._moment
-        if moment == protocol.NEW:
-            self._moment_ns = self._loop.now_ns
-            if self.transcript.number % 2:
-                # The earliest that the rule allows, without the wall clock's help.
-                moment = protocol.PROPOSED + self._heard_us()
-        answer = yield from self._ask(verb, cells, moment=moment, **fields)
-        self._moment = self._moment or answer.moment
-        return answer
+        return (yield from self._ask(verb, cells, moment=self._moment, **fields))
 
     def _note(self, rows: Rows, span: Span | None = None) -> None:
         self.transcript.looks.append(Look(rows, self._moment_ns, self._loop.now_ns, self._moment, span))
@@ -320,7 +305,7 @@ class Backend:
         transcript = self.transcript
         for key, value in rows.items():
             look = Look({key: value}, asked_ns, self._loop.now_ns, is_lock=True)
-            look.adopted = None if self.server is None else self.server.adopted
+            look.adopted = self.server.adopted
             transcript.looks.append(look)
             if not flags & (protocol.IF_ABSENT if value else protocol.IF_PRESENT):
                 look.hold = Hold(key, mode, self._savepoint, self._loop.now_ns, value)
@@ -334,17 +319,16 @@ class Backend:
     def _lock(
         self, mode: int, keys: Sequence[bytes], flags: int = 0, timeout_ms: int = 0, free_count: int = 0
     ) -> Script[Answer]:
-        if self.server is not None and not protocol.is_catalog_key(keys[0]):
+        if not protocol.is_catalog_key(keys[0]):
             flags |= protocol.WITH_HEAD
         moment = free_count << protocol.XID_BITS | self.transcript.number
         fields = {"mode": mode, "flags": flags, "count": self._savepoint, "moment": moment}
         answer = yield from self._ask(protocol.LOCK, keys, timeout_ms=timeout_ms, **fields)
-        if self.server is not None:
-            # An earlier holder may have committed elsewhere, without a write here.
-            self._confirmed_until_ns = 0
-            answer, heads = answer._replace(cells=answer.cells[: len(keys)]), answer.cells[len(keys) :]
-            has_head = bool(heads) and number_in(heads[-1]) <= self.server.adopted
-            yield from self._catch_up(self.server, 0 if has_head else answer.moment)
+        # An earlier holder may have committed elsewhere, without a write here.
+        self._confirmed_until_ns = 0
+        answer, heads = answer._replace(cells=answer.cells[: len(keys)]), answer.cells[len(keys) :]
+        has_head = bool(heads) and number_in(heads[-1]) <= self.server.adopted
+        yield from self._catch_up(0 if has_head else answer.moment)
         return answer
 
     def savepoint(self) -> int:
@@ -398,8 +382,8 @@ class Backend:
         whole = [(space, space + AFTER_ALL) for space, _ in fates]
         if len(unflushed) < len(transcript.writes):
             whole += yield from self._flushed_spans()
-        if server is not None and (fates or (transcript.writes and self.adds_entry)):
-            writes = writes | (yield from self._begin_entry(server))
+        if fates or (transcript.writes and self.adds_entry):
+            writes = writes | (yield from self._begin_entry())
         cells = list(chain[bytes | None](*fates, *sorted(writes.items())))
         timeout_ms = 1 if self.leaves else 0
         pending = self.cache.begin_commit(unflushed, whole)
@@ -411,8 +395,7 @@ class Backend:
             if failure.args[0] in ("closed", "cancelled"):
                 transcript.outcome = Outcome.UNKNOWN
                 self.connection.close()
-                if server is not None:
-                    server.crash()
+                server.crash()
             else:
                 self.cache.end_commit(pending, 0)
             raise
@@ -421,7 +404,7 @@ class Backend:
         transcript.outcome, transcript.at_us = Outcome.DONE, answer.moment if transcript.writes else 0
         yield from self._lag()
         self.cache.end_commit(pending, answer.moment)
-        if server is not None and (writes or transcript.writes):
+        if writes or transcript.writes:
             server.last_commit_us = max(server.last_commit_us, answer.moment)
             if transcript.entry:
-                yield from self._end_entry(server)
+                yield from self._end_entry()

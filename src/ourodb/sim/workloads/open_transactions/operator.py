@@ -7,15 +7,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from ourodb.cluster.gossip.features import NEWEST
 from ourodb.cluster.metadata.commands import (
-    AllKnow,
-    ChooseServers,
     LeadRange,
     LeaveSeat,
     ScheduleBackups,
     SplitRange,
-    TakeSeat,
 )
 from ourodb.cluster.raft.messages import TimeoutNow
 from ourodb.errors import InvalidRequest
@@ -34,8 +30,6 @@ ACTS: Final = ("split", "merge", "lead", "depose", "skew", "resign", "usurp", "i
 SKEW_US_MAX: Final = 5_000_000
 LEAPS: Final = 3_000
 LEAP_US_MAX: Final = 20_000
-CLAIM: Final = 1
-"""No process has made it, so the node that gets this seat takes the next one."""
 
 
 def _ignore(outcome: object) -> None:
@@ -86,27 +80,12 @@ class Operator:
             if replica.leader and not replica.leads and self._chance.one_in(2):
                 node.ports.scheduler.soon(partial(replica.step, replica.leader, TimeoutNow(replica.term)))
 
-    def upgrade(self, machine: Machine, node: Member) -> None:
-        node.metadata.submit_member(AllKnow(NEWEST), _ignore)
-
-    def let_all_serve(self, machine: Machine, node: Member) -> None:
-        node.metadata.submit_member(ChooseServers(True), _ignore)
-
     def back_up_continuously(self, machine: Machine, node: Member) -> None:
         """No simulated node takes a scheduled backup. The interval leaves the history at its hour."""
         command = ScheduleBackups(
             "/backups", every_s=1_800, at_us=node.ports.clock.wall_us(), is_continuous=True
         )
         node.metadata.submit_member(command, _ignore)
-
-    def switch(self, machine: Machine, node: Member) -> None:
-        """Have one node serve for a while."""
-        node.metadata.submit_member(ChooseServers(False), _ignore)
-        self._world.spawn(self._switch_back())
-
-    def _switch_back(self) -> Script[None]:
-        yield self._world.sleep(self._chance.between(0, 1_000) / 1000)
-        yield from self.act("let_all_serve", 0)
 
     def race_clocks(self) -> Script[None]:
         """Set one clock after another ahead of all, so that a leader often has a time that the gateway hasn't heard."""
@@ -122,20 +101,16 @@ class Operator:
     def resign(self, machine: Machine, node: Member) -> None:
         """As when PostgreSQL crashes."""
         for process in [*self._servers.seated, *self._servers.extras]:
-            if process.is_alive and (not node.view.all_serve or process.machine is machine):
+            if process.is_alive and process.machine is machine:
                 process.soon(process.machine.program.member.seat.resign)
 
     def usurp(self, machine: Machine, node: Member) -> None:
-        """As when a node wrongly takes the seat's node for dead."""
-        command: TakeSeat | LeaveSeat
+        """As when a node wrongly takes a seat's node for dead."""
         if node.view.seats:
-            command = LeaveSeat(min(node.view.seats))
-        else:
-            command = TakeSeat(node.peers.me, node.view.seat.number, CLAIM, node.ports.clock.wall_us())
-        node.metadata.submit_member(command, _ignore, spreads=False)
+            node.metadata.submit_member(LeaveSeat(min(node.view.seats)), _ignore, spreads=False)
 
     def isolate(self, machine: Machine, node: Member) -> None:
-        """Take the seat from a node that doesn't hear of it, and keeps its clients."""
+        """Take a seat from a node that doesn't hear of it, and keeps its clients."""
         for process in self._servers.seated[:1]:
             self._world.spawn(self._cut_off(process.index))
         self.usurp(machine, node)

@@ -1,4 +1,4 @@
-"""A twin of one PostgreSQL server among many: what its backends share, its launcher, and its applier."""
+"""A twin of one PostgreSQL server: what its backends share, its launcher, and its applier."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def number_in(cell: bytes | None) -> int:
 
 
 class PeerServer:
-    """The server of one seat, while all nodes serve.
+    """The server of one seat.
 
     Attributes:
         applied_us: the cache has the invalidations up to this moment, the only kind that a backend uses.

@@ -1,4 +1,4 @@
-"""Stands for the seat on every node, as its PostgreSQL server would, and connects clients to the gateways."""
+"""Stands for a seat on every node, as its PostgreSQL server would, and connects clients to the gateways."""
 
 from __future__ import annotations
 
@@ -41,7 +41,6 @@ class Servers:
     Attributes:
         gateways: the open ones of servers, by their processes.
         extras: the open extra gateways, each with its server's seat.
-        heard_us: for each seat, the latest time in any answer, which its clients share.
         late_one_in: so rarely a message between a gateway and a range is overtaken, as on a detour; 0: never.
     """
 
@@ -52,7 +51,6 @@ class Servers:
         """
         self.gateways: dict[Process, SeatGateway] = {}
         self.extras: dict[Process, tuple[int, SeatGateway]] = {}
-        self.heard_us: dict[int, int] = {}
         self.late_one_in = 0
         self._world = world
         self._chance = world.chance.child("servers")
@@ -109,11 +107,11 @@ class Servers:
 
     @property
     def seated(self) -> list[Process]:
-        """The processes that take themselves for the seat's."""
+        """The processes that take their seats to stand."""
         return [process for process in self.gateways if process.is_alive]
 
     def connect(self, process: Process) -> Connection:
-        return Connection(self._world, process, self.gateways[process], self.heard_us)
+        return Connection(self._world, process, self.gateways[process])
 
     def pick_gateway(self, first: Connection) -> Connection:
         """A backend's main connection: this one to its server's first gateway, or a further one to an extra gateway."""
@@ -121,7 +119,7 @@ class Servers:
         process = self._chance.choice([None, *extras]) if extras else None
         if process is None:
             return first
-        return Connection(self._world, process, self.extras[process][1], self.heard_us, first)
+        return Connection(self._world, process, self.extras[process][1], first)
 
     def serves(self, seat: int) -> bool:
         return any(self.gateways[process].seat == seat for process in self.seated)
@@ -141,11 +139,9 @@ class Connection:
         world: World,
         process: Process,
         gateway: SeatGateway,
-        heard_us: dict[int, int],
         first: Connection | None = None,
     ) -> None:
         self.world = world
-        self.heard_us = heard_us
         self.first: Connection = first or self
         self.seat: int = first.seat if first else gateway.seat
         self.extra_seat = gateway.seat if first else 0
@@ -168,7 +164,7 @@ class Connection:
 
     def another(self) -> Connection:
         """To the first gateway."""
-        return Connection(self.world, self.first._process, self.first.gateway, self.heard_us)
+        return Connection(self.world, self.first._process, self.first.gateway)
 
     def tell(self, verb: ClientVerb, cells: Sequence[bytes | None] = (), **fields: int) -> None:
         """Send a request, and skip the answers to all before it."""
@@ -203,8 +199,6 @@ class Connection:
         while data:
             size, number, status, flags, moment = protocol.ANSWER.unpack_from(data)
             cells, data = protocol.decode_cells(data[:size], protocol.ANSWER.size), data[size:]
-            if status == protocol.OK:
-                self.heard_us[self.seat] = max(self.heard_us.get(self.seat, 0), moment)
             if status != protocol.WAITING:
                 self._give(number, Answer(status, flags, moment, cells))
 

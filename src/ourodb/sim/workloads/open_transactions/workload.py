@@ -10,7 +10,6 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from ourodb.base.ports import MICROS
-from ourodb.cluster.gossip.features import FLUSHED_INTENTS, PREVIOUS, RELEASE_4, RELEASE_5, RELEASE_6
 from ourodb.replication.kv.messages.protocol import SPACE_BYTES, UPDATE
 from ourodb.replication.ranges.replica.flushed_intents import names_in
 from ourodb.sim.chance import Chance
@@ -59,13 +58,10 @@ class Setting:
         cache_parts_max: the room of each server's cache; 0: none.
         nests_one_in: so rarely a transaction runs inside a statement that has had its seat confirmed.
         neighbours_one_in: so rarely the misses of a transaction bring their neighbours.
-        held_ms: the nodes hold the upgrade until so long after the clients begin; 0: they don't.
-        held_level: the cluster's feature level until then.
-        all_serve: each node has a seat.
-        entries_one_in, counts: then so rarely a commit also changes the catalog, and the clients use sequences.
+        entries_one_in, counts: so rarely a commit also changes the catalog, and the clients use sequences.
         extras_one_in: see ``Servers``.
-        flushes_one_in: see ``Backend``. It holds for half of the transactions, unless the held level has no flushes.
-        has_queue: the clients also take jobs from a queue, unless the upgrade is held.
+        flushes_one_in: see ``Backend``. It holds for half of the transactions.
+        has_queue: the clients also take jobs from a queue.
         keeps_locks: the run has no faults and only planned acts, so no transaction may lose a lock. No seed draws it.
         segment_ms, outages_one_in: an archiver takes the change log with such pauses (see ``Archiver``); 0: none.
     """
@@ -83,9 +79,6 @@ class Setting:
     cache_parts_max: int = 0
     nests_one_in: int = 0
     neighbours_one_in: int = 0
-    held_ms: int = 0
-    held_level: int = PREVIOUS
-    all_serve: bool = False
     entries_one_in: int = 0
     counts: bool = False
     extras_one_in: int = 0
@@ -110,22 +103,8 @@ def draw_setting(chance: Chance) -> Setting:
         cache_parts_max=chance.choice((0, 8, 16, 32)),
         nests_one_in=chance.choice((0, 3)),
         neighbours_one_in=chance.choice((0, 3)),
-        held_ms=chance.choice((300, 2_000, 3_600_000)) if chance.one_in(4) else 0,
-        held_level=RELEASE_6
-        if chance.child("blocks").one_in(3)
-        else chance.child("level").choice((RELEASE_4, RELEASE_5)),
         flushes_one_in=chance.child("flushes").choice((0, 0, 1, 2)),
         has_queue=chance.child("queue").one_in(4),
-    )
-
-
-def draw_setting_for_all(chance: Chance) -> Setting:
-    setting = draw_setting(chance)
-    return replace(
-        setting,
-        acts=setting.acts + ("switch",) * chance.one_in(6),
-        held_level=max(setting.held_level, RELEASE_5),
-        all_serve=True,
         entries_one_in=chance.choice((0, 3, 10)),
         counts=chance.one_in(2),
         extras_one_in=chance.choice((0, 0, 1, 2)),
@@ -133,11 +112,10 @@ def draw_setting_for_all(chance: Chance) -> Setting:
 
 
 def draw_setting_for_log(chance: Chance) -> Setting:
-    """The change log needs a finished upgrade. Short segments have more ends at which a commit can be missed."""
+    """Short segments have more ends at which a commit can be missed."""
     own = chance.child("change log")
-    setting = draw_setting(chance) if own.one_in(3) else draw_setting_for_all(chance)
     return replace(
-        setting, held_ms=0, segment_ms=own.choice((50, 500, 500)), outages_one_in=own.choice((0, 20))
+        draw_setting(chance), segment_ms=own.choice((50, 500, 500)), outages_one_in=own.choice((0, 20))
     )
 
 
@@ -145,12 +123,7 @@ def draw_quiet_setting(chance: Chance) -> Setting:
     """One application and no acts, for a workload that has an operator of its own."""
     # The application ``spaces`` sets the clocks hours ahead at its end.
     application = chance.choice([name for name in APPLICATIONS if name != "spaces"])
-    return Setting((application,), splits=chance.choice((2, 3)), all_serve=chance.one_in(4))
-
-
-def among_many_servers(stage: Stage, world: World) -> OpenWorkload:
-    """The workload ``open-all``."""
-    return OpenWorkload(stage, world, draw_setting_for_all(world.chance.child("setting")))
+    return Setting((application,), splits=chance.choice((2, 3)))
 
 
 def with_archiver(stage: Stage, world: World) -> OpenWorkload:
@@ -171,7 +144,7 @@ class OpenWorkload:
         self._sequences = Sequences()
         if self._setting.counts:
             self._applications.append(self._sequences)
-        if self._setting.has_queue and not self._setting.held_ms:
+        if self._setting.has_queue:
             self._applications.append(Queue())
         self._borders = [key for each in self._applications for key in each.borders]
         self._servers = Servers(world, self._setting.extras_one_in)
@@ -192,9 +165,6 @@ class OpenWorkload:
         self._is_finished = self._is_past_history = False
         self._transcripts: list[Transcript] = []
         self._problems: list[str] = []
-        for machine in world.machines:
-            machine.holds_upgrade = self._setting.held_ms > 0
-            machine.held_level = self._setting.held_level
 
     @property
     def transcripts(self) -> list[Transcript]:
@@ -204,8 +174,7 @@ class OpenWorkload:
         setting = self._setting
         self._world.tell("world", str(setting))
         self._servers.watch()
-        if setting.all_serve:
-            yield from self._let_all_serve()
+        self._world.spawn(self._start_servers())
         yield from self._insist(self.lock_all)
         if setting.counts:
             yield from self._insist(self._sequences.create_sequences)
@@ -220,20 +189,13 @@ class OpenWorkload:
         self._world.spawn(self._operate())
         if setting.races_clocks:
             self._world.spawn(self._operator.race_clocks())
-        if setting.held_ms:
-            self._world.spawn(self._finish_upgrade())
-
-    def _let_all_serve(self) -> Script[None]:
-        self._world.spawn(self._start_servers())
-        while not any(machine.program.member.view.all_serve for machine in self._world.ready):
-            yield from self._operator.act("let_all_serve", 200)
 
     def _start_servers(self) -> Script[None]:
         """A server runs whether or not it has clients."""
         while not self._is_finished:
             for process in self._servers.seated:
                 gateway = self._servers.gateways[process]
-                if gateway.servers is not None and gateway.seat not in self._peer_servers:
+                if gateway.seat not in self._peer_servers:
                     self._start_server(self._servers.connect(process))
             yield self._world.sleep(0.1)
         for server in self._peer_servers.values():
@@ -244,10 +206,6 @@ class OpenWorkload:
         chance = self._world.chance.child(f"server {seat}")
         self._peer_servers[seat] = PeerServer(launcher, self._cache_of(seat), self._server_log, chance)
         self._world.spawn(self._peer_servers[seat].run())
-
-    def _finish_upgrade(self) -> Script[None]:
-        yield self._world.sleep(self._setting.held_ms / 1000)
-        yield from self._operator.act("upgrade", 0)
 
     def _operate(self) -> Script[None]:
         random = self._stage.random.child("acts")
@@ -289,21 +247,16 @@ class OpenWorkload:
     def _run(self, number: int, connection: Connection, transaction: Transaction) -> Script[str]:
         """Return the error, if any."""
         stage = self._stage
-        backend = Backend(
-            connection, self._cache_of(connection.seat), len(self._transcripts) + 1, stage.random
-        )
+        if connection.seat not in self._peer_servers:
+            self._start_server(connection.another())
+        cache = self._cache_of(connection.seat)
+        backend = Backend(connection, self._peer_servers, cache, len(self._transcripts) + 1, stage.random)
         backend.leaves = not stage.is_over and stage.random.one_in(self._setting.leaves_one_in)
         backend.stalls = not stage.is_over and stage.random.one_in(self._setting.stalls_one_in)
         backend.reads_neighbours = stage.random.one_in(self._setting.neighbours_one_in)
-        can_flush = not self._setting.held_ms or self._setting.held_level >= FLUSHED_INTENTS
-        if can_flush and backend.transcript.number // 2 % 2:
+        if backend.transcript.number // 2 % 2:
             backend.flushes_one_in = self._setting.flushes_one_in
-        if connection.gateway.servers is not None:
-            backend.transcript.all_serve = True
-            if connection.seat not in self._peer_servers:
-                self._start_server(connection.another())
-            backend.servers = self._peer_servers
-            backend.adds_entry = stage.random.one_in(self._setting.entries_one_in)
+        backend.adds_entry = stage.random.one_in(self._setting.entries_one_in)
         transcript = backend.transcript
         transcript.is_past_history = self._is_past_history
         self._transcripts.append(transcript)
@@ -331,7 +284,7 @@ class OpenWorkload:
         return self._caches[seat]
 
     def _insist(self, transaction: Transaction) -> Script[None]:
-        error = "no node has the seat"
+        error = "no node has a seat"
         for _ in range(TRIES_MAX):
             for process in self._servers.seated[-1:]:
                 connection = self._servers.pick_gateway(self._servers.connect(process))
@@ -353,8 +306,7 @@ class OpenWorkload:
             yield from self._insist(self.find_garbage)
             for application in self._applications:
                 yield from self._insist(application.transactions[-1])
-        if self._setting.all_serve:
-            yield from self._sweep_records()
+        yield from self._sweep_records()
         yield from self._world.poll(lambda: not self._leftovers(), TIDY_SECONDS_MAX, 0.25)
         self._problems += self._leftovers()
         if self._archiver is not None:

@@ -1,4 +1,4 @@
-"""What a gateway does for its PostgreSQL server while all nodes run one. ``servers`` puts the parts together.
+"""Keeps a gateway's PostgreSQL server in step with the others. ``servers`` puts the parts together.
 
 No seat is primary, and rows need none of this. Each gateway keeps every other up to date with one *server state*
 (``other_seats``), which has all that it has to say at present. So a lost message only delays.

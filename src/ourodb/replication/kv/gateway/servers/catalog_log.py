@@ -20,7 +20,6 @@ from ourodb.base.ports import MICROS
 from ourodb.base.time_slices import SlicedWork, drive, sleeping, waiting
 from ourodb.cluster.metadata.change_log import derived_timeline
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.replication.kv.gateway.many_servers import ManyServers
 from ourodb.replication.kv.gateway.oracle_client import OracleClient
 from ourodb.replication.kv.gateway.own_transactions import final_reply
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
@@ -67,7 +66,6 @@ class CatalogLog:
         self,
         ranges: SeatRanges,
         oracle: OracleClient,
-        serving: ManyServers,
         transactions: Transactions,
         spaces: Spaces,
         on_adopted: Callable[[], None],
@@ -77,7 +75,7 @@ class CatalogLog:
         self._ranges = ranges
         self._scheduler = ranges.client.scheduler
         self._oracle = oracle
-        self._serving = serving
+        self._moments = oracle.moments
         self._transactions = transactions
         self._spaces = spaces
         self._on_adopted = on_adopted
@@ -130,7 +128,7 @@ class CatalogLog:
         servers' DDL. An extra gateway (a further one of the same server) has no applier.
         """
         if not self._ranges.is_closed:
-            self.learn_of(self._serving.head + 1)
+            self.learn_of(self._moments.head + 1)
             self._scheduler.after(1000 * limits.CATALOG_ENTRY_SECONDS // 4, self._keep_up)
 
     def when_followed(self, head: int, then: Callable[[], None]) -> None:
@@ -141,7 +139,7 @@ class CatalogLog:
             self.learn_of(head)
 
     def _follow(self) -> None:
-        if not self._is_following and 0 <= self._followed < self._serving.head:
+        if not self._is_following and 0 <= self._followed < self._moments.head:
             self._is_following, key = True, entry_prefix(self._followed + 1) + bytes(4)
             read_stored(self._ranges, key, key + b"\0", self._on_states_read)
 
@@ -180,7 +178,7 @@ class CatalogLog:
 
         Another server or a backend waits for entry ``head``. Any answer of the timestamp oracle carries that number.
         """
-        if head > self._serving.head and not self._is_asking_oracle:
+        if head > self._moments.head and not self._is_asking_oracle:
             self._is_asking_oracle = True
             self._oracle.ask(0, self._on_timestamp)
 

@@ -1,8 +1,8 @@
 """Takes the global locks of one server's backends at the lock manager, and brings them to the next one.
 
-The manager is the lowest seat that isn't fenced, leaving out those of 0.4.0. New seats have higher numbers, so it
-changes only by a fence. Each seat then *reclaims* its locks at the next manager, as the clients of NFS do, and that
-grants nothing until all serving seats have done so. A seat that it doesn't know to serve has had no logins.
+The manager is the lowest seat that isn't fenced. New seats have higher numbers, so it changes only by a fence. Each
+seat then *reclaims* its locks at the next manager, as the clients of NFS do, and that grants nothing until all serving
+seats have done so. A seat that it doesn't know to serve has had no logins.
 
 The messages form ordered streams inside the server states, so a request costs the same however many locks are held.
 """
@@ -23,7 +23,7 @@ from ourodb.replication.kv.gateway.requests import Refused
 from ourodb.replication.kv.gateway.servers.calls import Call, Caller
 from ourodb.replication.kv.gateway.servers.lock_manager import LockManager
 from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
-from ourodb.replication.kv.messages.protocol import DEADLOCK, MORE, NO_WAIT, OK, TAG_BYTES, WAITING
+from ourodb.replication.kv.messages.protocol import DEADLOCK, NO_WAIT, OK, TAG_BYTES, WAITING
 from ourodb.replication.kv.messages.server_messages import (
     Acquire,
     LockAnswer,
@@ -176,25 +176,15 @@ class GlobalLocks:
             self._releases.popleft()[1].reply(OK, 0, (), 0)
 
     def _all_have_reclaimed(self) -> bool:
-        return all(
-            other.state.locks is None or self._streams[other.seat].has_reclaimed
-            for other in self._others.serving()
-        )
+        return all(self._streams[other.seat].has_reclaimed for other in self._others.serving())
 
     def _find_manager(self) -> int:
-        """Return the lowest seat that can be the lock manager; 0 while a lower one, not yet heard from, might be.
+        """Return the lowest seat, which is the lock manager; 0 until its first state has come.
 
         A seat is the number of a server's registration.
         """
-        for other in self._others.all.values():
-            if other.state.locks is not None:
-                return other.seat
-            # This seat (server) has sent no ``locks``: it runs 0.4.0, which can't be the manager, or its state has yet
-            # to come. A later release sends its state with its first acknowledgement, while 0.4.0 may send a bare
-            # acknowledgement. So having heard either, skip the seat. Having heard neither, the manager is unknown.
-            if not other.heard and not other.acknowledged:
-                break
-        return 0
+        lowest = next(iter(self._others.all.values()), None)
+        return lowest.seat if lowest is not None and lowest.heard else 0
 
     def _turn_to_next_manager(self) -> None:
         """Tell a new lock manager of all locks that our backends hold or wait for, and then that the list is whole.
@@ -230,4 +220,4 @@ class GlobalLocks:
             if answer.status != OK:
                 del self._requests[waiter.caller.number][waiter.call.cells[0]]
         cells = _DEADLOCK_MESSAGE if answer.status == DEADLOCK else ()
-        waiter.call.reply(answer.status, 0, cells, MORE * self._others.may_include_release_5())
+        waiter.call.reply(answer.status, 0, cells, 0)

@@ -134,8 +134,6 @@ class LockBroadcasts:
         self.head = max(self.head, call.moment)
         if origin.wanted is not None and self._has_rival(origin.wanted):
             self.end_deadlock(origin)
-        elif new_count > 1 and self._others.may_include_release_5():
-            self._fail(origin, RELAYED, b"55P03a lock proxy of 0.4.0 tries only one lock at a time")
 
     def _has_rival(self, wanted: LockRequest) -> bool:
         """Whether this request is an upgrade, and another backend on any server is upgrading to the same lock.

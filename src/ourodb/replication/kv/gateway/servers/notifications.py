@@ -195,12 +195,12 @@ class Notifications:
         """Return the number of the last of our notification messages that the server ``seat`` has queued.
 
         For a server that is gone or has sent its shutdown notice, it is ``ALL``: that server delivers nothing more, so
-        no commit should wait for it. A server of 0.4.0 only tells what it has received.
+        no commit should wait for it.
         """
         other = self._others.all.get(seat)
         if other is None or seat in self._finished:
             return ALL
-        return other.state.notified if other.state.queued is None else other.state.queued
+        return other.state.queued
 
     def queued_of(self, other: Other) -> int:
         return self._queued.get(other.seat, 0)

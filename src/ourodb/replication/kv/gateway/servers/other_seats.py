@@ -11,7 +11,6 @@ from functools import partial
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.base.time_slices import SlicedWork, drive, sleeping, waiting
-from ourodb.cluster.gossip import features
 from ourodb.replication.kv.gateway.holders import send_message
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.servers.abridged_requests import completed
@@ -83,11 +82,6 @@ class OtherSeats:
 
     def serving(self) -> list[Other]:
         return [other for other in self.all.values() if other.state.is_serving]
-
-    def may_include_release_5(self) -> bool:
-        """Whether a server of 0.4.0 runs, or may still start."""
-        may_start = not self._ranges.supports(features.LOCK_MANAGER)
-        return may_start or any(other.state.locks is None for other in self.serving())
 
     def view_changed(self) -> None:
         view = self._store.view

@@ -11,7 +11,6 @@ from collections.abc import Callable
 from typing import Final
 
 from ourodb.replication.kv.gateway.holders import send_message
-from ourodb.replication.kv.gateway.many_servers import ManyServers
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.requests import SHUTDOWN, Refused
 from ourodb.replication.kv.gateway.servers.calls import Call, Caller
@@ -71,7 +70,6 @@ class Servers:
     def __init__(
         self,
         ranges: SeatRanges,
-        serving: ManyServers,
         transactions: Transactions,
         spaces: Spaces,
         on_fenced: Callable[[], None],
@@ -79,8 +77,8 @@ class Servers:
         self.is_open = False
         self.on_open: Callable[[], None] | None = None
         self._ranges = ranges
-        self.serving = serving
         self._leaders = leaders = transactions.leaders
+        self.moments = leaders.oracle.moments
         self._notices = leaders.server.notices
         self._callers: dict[int, Caller] = {}
         self._number = self._launcher = self._server_number = 0
@@ -90,7 +88,7 @@ class Servers:
         self.others = others = OtherSeats(
             ranges, self._notices, self._on_states_changed, self._state_for, on_fenced
         )
-        self.log = CatalogLog(ranges, leaders.oracle, serving, transactions, spaces, others.changed)
+        self.log = CatalogLog(ranges, leaders.oracle, transactions, spaces, others.changed)
         self._broadcasts = LockBroadcasts(others, ranges.seat, ranges.clock.wall_us)
         self._xids = GlobalXids(ranges, transactions)
         self._locks = GlobalLocks(ranges, others)
@@ -118,7 +116,7 @@ class Servers:
             END_XID: self._xids.end,
             LOCK_PROXY: self._lock_proxies.report,
         }
-        serving.on_head, leaders.holders.on_wait = self.log.head_changed, self._deadlocks.alarm.arm
+        self.moments.on_head, leaders.holders.on_wait = self.log.head_changed, self._deadlocks.alarm.arm
         self._notices.listeners[SeatMessage] = self._on_message
         others.view_changed()
 

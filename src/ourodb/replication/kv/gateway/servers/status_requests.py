@@ -16,7 +16,6 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
-from ourodb.cluster.gossip import features
 from ourodb.replication.kv.gateway.holders import send_message
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.servers.calls import Call, Caller
@@ -91,7 +90,7 @@ class StatusClient:
     def _server_number(self, seat: int) -> int:
         """Return the number that prefixes the process ids of the server behind a gateway's seat (registration).
 
-        It is 0 if that server is unknown, hasn't started, or runs a release without status requests.
+        It is 0 if that server is unknown, or hasn't started.
         """
         return self._state_of_server(seat).server_number
 
@@ -103,10 +102,8 @@ class StatusClient:
         if server_number:
             return [seat for seat, number in posted.items() if number == server_number]
         # A server's extra gateways (its further ones, on other nodes) are asked too, since only they know their
-        # backends' row locks. They send no server number of their own that would show that they can reply, so the
-        # cluster's feature level decides.
-        asks_extras = self._ranges.supports(features.EXTRA_GATEWAY_STATUS)
-        return [seat for seat in posted if posted[seat] or (asks_extras and self._server_number(seat))]
+        # backends' row locks.
+        return [seat for seat in posted if posted[seat] or self._server_number(seat)]
 
     def _ask(self, number: int, seat: int) -> None:
         request = self._open[number]
