@@ -34,7 +34,6 @@ def test_nodes_that_hold_an_upgrade_need_no_other() -> None:
 
 
 def test_a_restarted_node_is_awaited_although_others_serve(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(postgres_setup, "check_upgrade", lambda client: None)
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         both = [{"id": id, "address": f"127.0.0.{id}:{port}", "problem": ""} for id in (1, 2)]

@@ -106,10 +106,7 @@ class Cluster:
         self._until(lambda: all({*self._range(part).holders} == {*ids[part : part + 3]} for part in parts))
 
     def _begin(self, connection: Connection) -> Backend:
-        backend = Backend(
-            connection, self._peer_servers, self._cache, next(self._numbers), self._world.chance
-        )
-        return backend
+        return Backend(connection, self._peer_servers, self._cache, next(self._numbers), self._world.chance)
 
     def _meet_leaders(self, connection: Connection) -> Script[None]:
         """A seat's first step at a leader costs a redirection and an era."""

@@ -24,7 +24,7 @@ NOT_STARTED: Final = "no new server has started; ouro status says why"
 def servers(
     choice: Annotated[
         str | None,
-        typer.Argument(metavar="[all]", help="Wait until all nodes serve.", show_default=False),
+        typer.Argument(metavar="[all]", help="Wait until every server takes logins.", show_default=False),
     ] = None,
     restart: Annotated[
         bool,

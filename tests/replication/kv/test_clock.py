@@ -51,6 +51,14 @@ def test_a_deposed_seat_gives_no_moment(ring: Seated) -> None:
     assert number not in client.answers
 
 
+def test_a_deposed_seat_gets_no_lock(ring: Seated) -> None:
+    client = ring.connect()
+    ring.take_seat(1)
+    answers, number = client.answers, ask_lock(client, A)
+    ring.until(lambda: client.is_closed or number in answers)
+    assert number not in answers or answers[number].status == protocol.ABORTED
+
+
 def test_a_lock_of_a_deposed_leader_is_asked_for_again(ring: Seated) -> None:
     """Its value is older than a commit that the next leader has acknowledged."""
     client = ring.connect()

@@ -15,6 +15,7 @@ from tests.sim.planted.hunt import Mistake, Words, hunt
 from ourodb.cql.schema.model import GLOBAL
 from ourodb.sim import ouro, run
 from ourodb.sim.workloads.open_transactions import servers, workload
+from ourodb.sim.workloads.open_transactions.peer_server import PeerServer
 from ourodb.sim.workloads.open_transactions.workload import Setting
 
 STALE = ("is stale", "not of its moment", "a moment is before")
@@ -52,6 +53,12 @@ def setting_first(owner: object, name: str, **fields: object) -> Mistake:
 
 def with_short_delays(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(servers, "LATE_MS", (5, 30))
+
+
+def with_servers_that_survive(patch: pytest.MonkeyPatch) -> None:
+    """A server goes on after the death of a backend, unless its gateway ends the seat."""
+    with_short_delays(patch)
+    always(PeerServer, "crash")(patch)
 
 
 class Case(NamedTuple):

@@ -21,10 +21,12 @@ from tests.sim.planted.open_cases import (
     around,
     hunt_case,
     under,
+    with_servers_that_survive,
 )
 
 from ourodb.replication.kv.gateway.requests import Refused
 from ourodb.replication.kv.gateway.session_writes import SessionWrites
+from ourodb.replication.kv.messages.invalidations import InvalidationLog
 from ourodb.replication.kv.messages.protocol import ABORTED, COMMIT, NEW, SPACE_BYTES
 from ourodb.sim.tasks import Script
 from ourodb.sim.workloads.open_transactions.backend import Backend, Failed, columns_of
@@ -112,6 +114,21 @@ def locked_with_cached_values(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Backend, "lock", wrong)
 
 
+def cache_kept_as_current(patch: pytest.MonkeyPatch) -> None:
+    """A node's next server takes over the last one's rows, and asks only for the invalidations from its start on."""
+
+    def start(right: Any, self: OpenWorkload, launcher: Any) -> None:
+        kept = vars(self).setdefault("kept", {})
+        self._caches[launcher.seat] = kept.setdefault(launcher._process, self._cache_of(launcher.seat))
+        right(self, launcher)
+
+    def since(right: Any, self: InvalidationLog, since_us: int, reader: int) -> Any:
+        return right(self, since_us or self._floor_us, reader)
+
+    around(OpenWorkload, "_start_server", start)(patch)
+    around(InvalidationLog, "since", since)(patch)
+
+
 def with_many_readers(patch: pytest.MonkeyPatch) -> None:
     """Three clients read everything."""
     around(OpenWorkload, "run_client", lambda right, self, number: right(self, 1 if number < 3 else number))(
@@ -156,6 +173,7 @@ def with_lost_answers(patch: pytest.MonkeyPatch) -> None:
         return answer
 
     with_many_readers(patch)
+    with_servers_that_survive(patch)
     patch.setattr(Backend, "_ask", lost)
 
 
@@ -278,7 +296,7 @@ CASES = {
         with_spaces_known_as_empty,
     ),
     "a server keeps its cache for a later seat": stale(
-        around(OpenWorkload, "_cache_of", lambda right, self, seat: right(self, seat % 2)),
+        cache_kept_as_current,
         under(LISTS, "resign"),
         with_many_readers,
         2,

@@ -42,6 +42,7 @@ from tests.sim.planted.open_cases import (
     hunt_case,
     setting_first,
     under,
+    with_servers_that_survive,
 )
 
 from ourodb.base import limits
@@ -74,7 +75,7 @@ from ourodb.replication.messages import NotKept
 from ourodb.replication.ranges.replica import row_locks
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_locks import RowLocks
-from ourodb.sim.workloads.open_transactions import servers
+from ourodb.sim.workloads.open_transactions import servers, workload
 from ourodb.sim.workloads.open_transactions.workload import Setting
 from ourodb.storage.purge import dead_spans
 from ourodb.storage.write.apply import TableUse
@@ -176,19 +177,6 @@ def prepared_after_all_intents(right: Any, self: LockTaker, wait: Any) -> bool:
     return not any(wait.must_wait(at, 0b1111) for at in pending) and right(self, wait)
 
 
-def with_seats_that_linger(patch: pytest.MonkeyPatch) -> None:
-    """A gateway goes on for a second after its seat has ended, unless a range tells it."""
-    changed = Candidate.view_changed
-
-    def later(self: Candidate) -> None:
-        if self.gateway is None:
-            changed(self)
-        else:
-            self._ports.scheduler.after(1_000, partial(changed, self))
-
-    patch.setattr(Candidate, "view_changed", later)
-
-
 def with_slow_commits(patch: pytest.MonkeyPatch) -> None:
     """The deciding entry, its answer, and the resolving of intents each come late."""
     send = Leaders.send
@@ -205,6 +193,10 @@ def with_slow_commits(patch: pytest.MonkeyPatch) -> None:
 def with_an_eager_cleaner(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(limits, "CLEANER_TICK_MS", 5)
     patch.setattr(limits, "CLEANER_ABANDONED_MS", 0)
+
+
+def with_a_short_sweep(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(workload, "SWEEP_SECONDS", 3)
 
 
 def with_large_commits(patch: pytest.MonkeyPatch) -> None:
@@ -249,7 +241,7 @@ CASES = {
         always(SeatClock, "hear"), STALE, BANK, side_effects=(MONEY, OUT_OF_ORDER)
     ),
     "the clock doesn't hear intents": Case(
-        unheard(steps.PREPARE), STALE, NAMES, with_slow_commits, side_effects=INDEX, first=3
+        unheard(steps.PREPARE), STALE, NAMES, with_slow_commits, side_effects=INDEX, first=4
     ),
     # Reads
     "a get ignores unlogged intents": Case(always(RowLocks, "hides", False), STALE, LISTS, with_slow_commits),
@@ -277,27 +269,11 @@ CASES = {
     ),
     "a read ignores the past": Case(always(Versions, "_is_newer", False), INDEX, NAMES, side_effects=STALE),
     # Seats
-    "a replica answers an old seat": Case(
-        answered_to_any_seat,
-        STALE,
-        under(BANK, "usurp"),
-        with_seats_that_linger,
-        2,
-        side_effects=MONEY,
-    ),
-    "a leader serves an old seat": Case(
-        always(LeaderStep, "is_deposed", False),
-        (*STALE, *SHARED, "had left"),
-        under(LISTS, "usurp"),
-        with_seats_that_linger,
-        2,
-        side_effects=CYCLE,
-        first=6,
-    ),
     "a seat outlasts a commit that is left": Case(
         setting_first(SessionWrites, "close", _may_commit=False),
         "after its client had left",
         replace(late(LISTS), leaves_one_in=3),
+        with_servers_that_survive,
         seconds=1,
     ),
     "a seat gets a second gateway": Case(
@@ -321,7 +297,7 @@ CASES = {
         first=1,
     ),
     "a lost lock is taken again": Case(
-        always(GrantedStep, "has_lost", False), SHARED, under(BANK, "depose"), seconds=1, first=7
+        always(GrantedStep, "has_lost", False), SHARED, under(BANK, "depose"), seconds=1, first=8
     ),
     "an ended transaction keeps its locks": Case(
         always(LockServer, "is_alive", True), STUCK, under(BANK, "resign"), seconds=1
@@ -357,7 +333,7 @@ CASES = {
         late(LISTS, 20),
         with_lost_messages,
         8,
-        side_effects=LEFTOVERS,
+        side_effects=(LEFTOVERS, STUCK),
         first=9,
     ),
     "a large commit's intents hide nothing": Case(
@@ -367,7 +343,7 @@ CASES = {
         with_large_commits,
         side_effects=MONEY,
     ),
-    "records stay": Case(always(Records, "forget"), "records", BANK),
+    "records stay": Case(always(Records, "forget"), "records", BANK, with_a_short_sweep),
     # Dead spans
     **{
         name: Case(mistake, (INDEX, *STALE), NAMES, with_dead_spans, 1)
@@ -407,6 +383,11 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
             ),
         ),
         test_clock.test_a_deposed_seat_gives_no_moment,
+    ),
+    "a replica answers an old seat": (answered_to_any_seat, test_clock.test_a_deposed_seat_gives_no_moment),
+    "a leader serves an old seat": (
+        always(LeaderStep, "is_deposed", False),
+        test_clock.test_a_deposed_seat_gets_no_lock,
     ),
     "a value without a lock isn't confirmed": (
         always(LockTaker, "needs_confirmation", False),
