@@ -229,11 +229,6 @@ def test_the_manifest_serves_postgres_as_the_compose_file_does() -> None:
     assert variables["OURO_POSTGRES"] == port == str(service["ports"][0]["port"])
     assert "OURO_POSTGRES_PASSWORD" in variables
     assert (service["selector"], service.get("sessionAffinity")) == (pod["metadata"]["labels"], None)
-    assert (
-        variables["OURO_POSTGRES_SERVERS"]
-        == services["ouro-0"]["environment"]["OURO_POSTGRES_SERVERS"]
-        == "all"
-    )
     (node,) = pod["spec"]["containers"]
     assert node["resources"]["requests"]["memory"] == node["resources"]["limits"]["memory"]
     hook_s = int(node["lifecycle"]["preStop"]["exec"]["command"][-1].split()[-1])

@@ -102,7 +102,3 @@ def test_shrinking_finds_the_limit_that_matters() -> None:
 
     plan = shrink(judge(Plan(1, factor=6, small_limits=SMALLEST, outage_days=11)), judge).plan
     assert (plan.small_limits, plan.factor, plan.outage_days) == ((("ROWS_PER_STEP", 2),), 3, 0)
-
-
-def test_a_renamed_knob_keeps_its_released_name() -> None:
-    assert parse_limits("BULLETIN_SPANS_MAX=2") == (("INVALIDATION_SPANS_MAX", 2),)

@@ -12,9 +12,7 @@ from tests.replication.kv.locking import (
     A,
     B,
     C,
-    D,
     ask_commit,
-    ask_lock,
     depose,
     far_ranges,
     held_commit,
@@ -34,6 +32,9 @@ from ourodb.replication.kv.messages.protocol import (
     DISK_FULL,
     GET,
     GIVE_UP,
+    LASTING,
+    MOMENT,
+    NEWEST,
     OK,
     UNLOCK,
 )
@@ -115,6 +116,8 @@ def test_a_time_after_a_restore_outlasts_its_oracle() -> None:
     restore(ring, backup)
     ring.machines[0].jump(AHEAD_US)
     given_us = ask_oracle(ring, 0)
+    (ceiling,) = ring.connect().get(CEILING_KEY, moment=NEWEST)
+    assert int.from_bytes(ceiling) >= given_us
     restart(ring, -AHEAD_US)
     assert first_time(ring, 0) > given_us
 
@@ -186,21 +189,21 @@ def test_one_voter_of_five_confirms_no_oracle() -> None:
 def test_a_commit_is_later_than_a_moment_of_a_clock_that_stands(far: Seated) -> None:
     client = holder(far, A)
     far.machines[0].jump(AHEAD_US)
-    moment = client.moment()
+    moment = client.ok(MOMENT, flags=LASTING).moment
     far.machines[0].jump(-AHEAD_US)
     at_us = client.commit({A: NEW})
     assert client.get(A, moment=moment) + client.get(A, moment=at_us) == [OLD, NEW]
 
 
 def test_a_commit_takes_no_timestamp_request_that_left_before_its_intents(far: Seated) -> None:
-    first, second, reader = holder(far, A), holder(far, C), far.connect()
+    """Another server may have read the second key as of the first commit's time."""
+    first, second = holder(far, A), holder(far, C)
     far.fate = lambda message: HOLD if (message.verb, message.sender) == (Verb.SEAT_READ, 3) else PASS
-    assert waits(far, first, ask_commit(first, {A: NEW}))
+    assert waits(far, first, earlier := ask_commit(first, {A: NEW}))
     far.fate = everything_passes
-    moment = reader.wait(ask_lock(reader, D)).moment
     assert waits(far, second, number := ask_commit(second, {C: NEW}))
     far.let_in()
-    assert second.wait(number).moment > moment
+    assert second.wait(number).moment > first.wait(earlier).moment
 
 
 def test_ceilings_cost_entries_by_the_time_and_moments_below_one_cost_none(far: Seated) -> None:

@@ -92,7 +92,7 @@ def proposed_while_frozen(right: Any, self: Proposer, *given: Any) -> None:
 CASES = {
     "the successor starts without locks": Case(always(RangeReplica, "_adopt_locks"), LOST, TRANSFERS),
     "locks that change during the copy stay behind": Case(
-        around(LockTransfer, "_await_entries", without_the_changes), LOST, TRANSFERS
+        around(LockTransfer, "_await_entries", without_the_changes), LOST, TRANSFERS, first=2
     ),
     "locks arrive in the weakest mode": Case(
         around(lock_transfer, "take_runs", in_the_weakest_mode), SHARED, TRANSFERS, side_effects=STALE

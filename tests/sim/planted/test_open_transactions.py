@@ -75,6 +75,7 @@ from ourodb.replication.messages import NotKept
 from ourodb.replication.ranges.replica import row_locks
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_locks import RowLocks
+from ourodb.sim import run
 from ourodb.sim.workloads.open_transactions import servers, workload
 from ourodb.sim.workloads.open_transactions.workload import Setting
 from ourodb.storage.purge import dead_spans
@@ -205,7 +206,9 @@ def with_large_commits(patch: pytest.MonkeyPatch) -> None:
 
 
 def with_lost_messages(patch: pytest.MonkeyPatch) -> None:
+    """Clients that queue for a row then need long to finish."""
     patch.setattr(servers, "LATE_MS", (2_600,))
+    patch.setattr(run, "FINISH_SECONDS_MAX", 120)
 
 
 def with_dead_spans(patch: pytest.MonkeyPatch) -> None:
@@ -333,8 +336,8 @@ CASES = {
         late(LISTS, 20),
         with_lost_messages,
         8,
-        side_effects=(LEFTOVERS, STUCK),
-        first=9,
+        side_effects=LEFTOVERS,
+        first=14,
     ),
     "a large commit's intents hide nothing": Case(
         always(SeatReadServer, "_hidden_span"),

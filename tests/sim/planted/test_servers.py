@@ -727,7 +727,7 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     ),
     # Notifications
     "a commit returns before its notifications are queued": (
-        always(Notifications, "queued_of"),
+        around(Notifications, "queued_of", lambda right, self, other: self.heard_of(other)),
         partial(notifying.test_a_commit_waits_while_another_server_has_yet_to_queue_it, event="queued"),
     ),
     "a shutdown notice overtakes a notification": (
