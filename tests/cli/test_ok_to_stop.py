@@ -32,7 +32,6 @@ def test_servers_through_restarts(make_ring: Callable[..., Ring]) -> None:
     serving = {"OURO_POSTGRES": "5432", "OURO_POSTGRES_BIN": str(conda.programs("postgresql"))}
     ring = make_ring(environment=lambda number: serving if number == 1 else {}).start()
     first, second, third = ring.nodes
-    first.admin("servers", {"all_serve": True})
     eventually(lambda: not check(second, "--wait"), "all ranges have three replicas", 180)
     eventually(lambda: not probe(first.host), "it is ready", 180)
     assert check(first, "--wait") == {"postgres"}

@@ -80,9 +80,7 @@ def test_a_large_run_gets_large_chunks_and_keeps_its_small_slices() -> None:
 
 
 def test_seeds_draw_every_knob_and_factor() -> None:
-    plans = [drawn(seed) for seed in range(200)] + [
-        drawn(seed, workloads=[name]) for name in ("open", "open-all") for seed in range(50)
-    ]
+    plans = [drawn(seed) for seed in range(200)] + [drawn(seed, workloads=["open"]) for seed in range(100)]
     settings = {setting for plan in plans for setting in plan.small_limits}
     assert settings == {(name, value) for name, values in KNOBS.items() for value in values}
     assert any(not plan.small_limits for plan in plans)
@@ -104,7 +102,3 @@ def test_shrinking_finds_the_limit_that_matters() -> None:
 
     plan = shrink(judge(Plan(1, factor=6, small_limits=SMALLEST, outage_days=11)), judge).plan
     assert (plan.small_limits, plan.factor, plan.outage_days) == ((("ROWS_PER_STEP", 2),), 3, 0)
-
-
-def test_a_renamed_knob_keeps_its_released_name() -> None:
-    assert parse_limits("BULLETIN_SPANS_MAX=2") == (("INVALIDATION_SPANS_MAX", 2),)

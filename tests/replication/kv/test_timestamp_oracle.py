@@ -12,9 +12,7 @@ from tests.replication.kv.locking import (
     A,
     B,
     C,
-    D,
     ask_commit,
-    ask_lock,
     depose,
     far_ranges,
     held_commit,
@@ -34,9 +32,10 @@ from ourodb.replication.kv.messages.protocol import (
     DISK_FULL,
     GET,
     GIVE_UP,
+    LASTING,
     MOMENT,
+    NEWEST,
     OK,
-    PROPOSED,
     UNLOCK,
 )
 from ourodb.replication.kv.messages.read_messages import NEW_TIME, Question, TimestampRequest
@@ -117,6 +116,8 @@ def test_a_time_after_a_restore_outlasts_its_oracle() -> None:
     restore(ring, backup)
     ring.machines[0].jump(AHEAD_US)
     given_us = ask_oracle(ring, 0)
+    (ceiling,) = ring.connect().get(CEILING_KEY, moment=NEWEST)
+    assert int.from_bytes(ceiling) >= given_us
     restart(ring, -AHEAD_US)
     assert first_time(ring, 0) > given_us
 
@@ -188,26 +189,27 @@ def test_one_voter_of_five_confirms_no_oracle() -> None:
 def test_a_commit_is_later_than_a_moment_of_a_clock_that_stands(far: Seated) -> None:
     client = holder(far, A)
     far.machines[0].jump(AHEAD_US)
-    moment = client.moment()
+    moment = client.ok(MOMENT, flags=LASTING).moment
     far.machines[0].jump(-AHEAD_US)
     at_us = client.commit({A: NEW})
     assert client.get(A, moment=moment) + client.get(A, moment=at_us) == [OLD, NEW]
 
 
 def test_a_commit_takes_no_timestamp_request_that_left_before_its_intents(far: Seated) -> None:
-    first, second, reader = holder(far, A), holder(far, C), far.connect()
+    """Another server may have read the second key as of the first commit's time."""
+    first, second = holder(far, A), holder(far, C)
     far.fate = lambda message: HOLD if (message.verb, message.sender) == (Verb.SEAT_READ, 3) else PASS
-    assert waits(far, first, ask_commit(first, {A: NEW}))
+    assert waits(far, first, earlier := ask_commit(first, {A: NEW}))
     far.fate = everything_passes
-    moment = reader.wait(ask_lock(reader, D)).moment
     assert waits(far, second, number := ask_commit(second, {C: NEW}))
     far.let_in()
-    assert second.wait(number).moment > moment
+    assert second.wait(number).moment > first.wait(earlier).moment
 
 
-def test_ceilings_cost_entries_by_the_time_and_moments_cost_none(far: Seated) -> None:
+def test_ceilings_cost_entries_by_the_time_and_moments_below_one_cost_none(far: Seated) -> None:
     client, oracle = far.connect(), far.replica(3, CEILING_KEY)
     far.run_for(1)
+    client.moment()
     before = oracle.applied
     client.moment()
     assert oracle.applied == before
@@ -256,24 +258,7 @@ def test_a_client_that_gave_up_sees_its_commit_though_the_oracle_is_fast(far: Se
     far.machines[3].jump(AHEAD_US)
     number = held_commit(far, client, {A: NEW})
     client.send(UNLOCK, flags=GIVE_UP)
-    reading = again.send(GET, [A], moment=PROPOSED + far.machines[0].clock.wall_us())
+    reading = again.send(GET, [A])
     far.run_for(0.1)
     far.let_in()
     assert (client.wait(number).status, again.wait(reading).cells) == (OK, [NEW])
-
-
-def test_a_moment_tells_which_proposals_the_gateway_would_move(far: Seated) -> None:
-    """A backend that shares another's timestamp request keeps its own proposal, unless that is below this time."""
-    client, other = holder(far, A), far.connect()
-
-    def least_proposal_us() -> int:
-        return int.from_bytes(other.ok(MOMENT).cells[1], "big")
-
-    assert least_proposal_us() == other.ok(MOMENT, moment=PROPOSED + 1).moment
-    far.machines[3].jump(AHEAD_US)
-    number = held_commit(far, client, {A: NEW})
-    client.send(UNLOCK, flags=GIVE_UP)
-    far.run_for(0.1)
-    least_us = least_proposal_us()
-    far.let_in()
-    assert client.wait(number).moment <= least_us == other.ok(MOMENT, moment=PROPOSED + least_us).moment

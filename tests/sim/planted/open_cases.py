@@ -12,10 +12,10 @@ import pytest
 from tests.replication.kv.locking import far_ranges, many_ranges, trust_own_clocks, two_ranges
 from tests.sim.planted.hunt import Mistake, Words, hunt
 
-from ourodb.cluster.gossip.features import RELEASE_4
 from ourodb.cql.schema.model import GLOBAL
 from ourodb.sim import ouro, run
 from ourodb.sim.workloads.open_transactions import servers, workload
+from ourodb.sim.workloads.open_transactions.peer_server import PeerServer
 from ourodb.sim.workloads.open_transactions.workload import Setting
 
 STALE = ("is stale", "not of its moment", "a moment is before")
@@ -55,6 +55,12 @@ def with_short_delays(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(servers, "LATE_MS", (5, 30))
 
 
+def with_servers_that_survive(patch: pytest.MonkeyPatch) -> None:
+    """A server goes on after the death of a backend, unless its gateway ends the seat."""
+    with_short_delays(patch)
+    always(PeerServer, "crash")(patch)
+
+
 class Case(NamedTuple):
     mistake: Mistake
     telling: Words
@@ -90,7 +96,6 @@ def fail_schedule(mistake: Mistake, schedule: Callable[..., None], monkeypatch: 
     fixtures = {
         "ring": two_ranges,
         "far": far_ranges,
-        "held": partial(far_ranges, holds_upgrade=True, held_level=RELEASE_4),
         "many": many_ranges,
         "monkeypatch": lambda: monkeypatch,
     }
@@ -102,11 +107,11 @@ def fail_schedule(mistake: Mistake, schedule: Callable[..., None], monkeypatch: 
     assert found.traceback[-1].name.startswith("test_"), "a step on the way has failed, not a check"
 
 
-def hunt_case(case: Case, workload_name: str = "open") -> None:
+def hunt_case(case: Case) -> None:
     hunt(
         case.mistake,
         case.telling,
-        workload_name,
+        "open",
         case.faults,
         circumstances=prepared(case.setting, case.circumstances),
         side_effects=case.side_effects,

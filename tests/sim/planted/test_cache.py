@@ -21,10 +21,12 @@ from tests.sim.planted.open_cases import (
     around,
     hunt_case,
     under,
+    with_servers_that_survive,
 )
 
 from ourodb.replication.kv.gateway.requests import Refused
 from ourodb.replication.kv.gateway.session_writes import SessionWrites
+from ourodb.replication.kv.messages.invalidations import InvalidationLog
 from ourodb.replication.kv.messages.protocol import ABORTED, COMMIT, NEW, SPACE_BYTES
 from ourodb.sim.tasks import Script
 from ourodb.sim.workloads.open_transactions.backend import Backend, Failed, columns_of
@@ -43,7 +45,7 @@ NESTED = replace(FAMILIES, nests_one_in=1)
 
 
 def looked_before_the_moment(right: Any, self: Backend, spans: list[Span]) -> Script[Any]:
-    found = self.cache.read(spans, self._moment or self._heard_us())
+    found = self.cache.read(spans, self._moment or self.server.applied_us)
     if self._moment == NEW:
         yield self.think()
         yield from self.take_moment()
@@ -105,11 +107,26 @@ def locked_with_cached_values(patch: pytest.MonkeyPatch) -> None:
     lock = Backend.lock
 
     def wrong(self: Backend, mode: int, *keys: bytes, **options: Any) -> Script[Any]:
-        hits, _ = self.cache.read(list(map(span_of, keys)), self._heard_us())
+        hits, _ = self.cache.read(list(map(span_of, keys)), self.server.applied_us)
         rows = yield from lock(self, mode, *keys, **options)
         return [columns_of(hits.get(key)) or row for key, row in zip(keys, rows, strict=True)]
 
     patch.setattr(Backend, "lock", wrong)
+
+
+def cache_kept_as_current(patch: pytest.MonkeyPatch) -> None:
+    """A node's next server takes over the last one's rows, and asks only for the invalidations from its start on."""
+
+    def start(right: Any, self: OpenWorkload, launcher: Any) -> None:
+        kept = vars(self).setdefault("kept", {})
+        self._caches[launcher.seat] = kept.setdefault(launcher._process, self._cache_of(launcher.seat))
+        right(self, launcher)
+
+    def since(right: Any, self: InvalidationLog, since_us: int, reader: int) -> Any:
+        return right(self, since_us or self._floor_us, reader)
+
+    around(OpenWorkload, "_start_server", start)(patch)
+    around(InvalidationLog, "since", since)(patch)
 
 
 def with_many_readers(patch: pytest.MonkeyPatch) -> None:
@@ -123,7 +140,11 @@ def with_readers_at_old_seats(patch: pytest.MonkeyPatch) -> None:
     """Backends go on for a while after their seat has ended."""
     with_many_readers(patch)
     around(
-        Servers, "serves", lambda right, self, seat: right(self, seat) or seat in list(self.heard_us)[-2:]
+        Servers,
+        "serves",
+        lambda right, self, seat: (
+            right(self, seat) or seat >= max(each.seat for each in self.gateways.values()) - 3
+        ),
     )(patch)
 
 
@@ -152,6 +173,7 @@ def with_lost_answers(patch: pytest.MonkeyPatch) -> None:
         return answer
 
     with_many_readers(patch)
+    with_servers_that_survive(patch)
     patch.setattr(Backend, "_ask", lost)
 
 
@@ -173,7 +195,7 @@ def with_spaces_known_as_empty(patch: pytest.MonkeyPatch) -> None:
     def load(right: Any, self: Backend, rows: Any) -> Script[None]:
         if not self._loaded:
             space = min(rows)[:SPACE_BYTES]
-            self.cache.fill((space, space + AFTER_ALL), {}, self._heard_us())
+            self.cache.fill((space, space + AFTER_ALL), {}, self.server.applied_us)
         yield from right(self, rows)
 
     around(Backend, "load", load)(patch)
@@ -274,7 +296,7 @@ CASES = {
         with_spaces_known_as_empty,
     ),
     "a server keeps its cache for a later seat": stale(
-        around(OpenWorkload, "_cache_of", lambda right, self, seat: right(self, seat % 2)),
+        cache_kept_as_current,
         under(LISTS, "resign"),
         with_many_readers,
         2,

@@ -42,12 +42,12 @@ from tests.sim.planted.open_cases import (
     hunt_case,
     setting_first,
     under,
+    with_servers_that_survive,
 )
 
 from ourodb.base import limits
-from ourodb.cluster.gossip.features import RELEASE_4
 from ourodb.cluster.metadata import seat_rules
-from ourodb.replication.kv.gateway import commit, step_sender
+from ourodb.replication.kv.gateway import step_sender
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.commit import Commit, CommitState
 from ourodb.replication.kv.gateway.gateway import SeatGateway
@@ -75,7 +75,8 @@ from ourodb.replication.messages import NotKept
 from ourodb.replication.ranges.replica import row_locks
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_locks import RowLocks
-from ourodb.sim.workloads.open_transactions import servers
+from ourodb.sim import run
+from ourodb.sim.workloads.open_transactions import servers, workload
 from ourodb.sim.workloads.open_transactions.workload import Setting
 from ourodb.storage.purge import dead_spans
 from ourodb.storage.write.apply import TableUse
@@ -111,11 +112,6 @@ def asked_at_a_follower(right: Any, self: SeatRequest) -> None:
         self._ask(self._client.peers.me)
     else:
         right(self)
-
-
-def opened_at_the_wall_clock(right: Any, self: Candidate, gateway: SeatGateway) -> None:
-    gateway._ranges.clock._now_us = 0
-    right(self, gateway)
 
 
 def intents_only_for_writes(right: Any, granted: GrantedStep) -> Any:
@@ -182,19 +178,6 @@ def prepared_after_all_intents(right: Any, self: LockTaker, wait: Any) -> bool:
     return not any(wait.must_wait(at, 0b1111) for at in pending) and right(self, wait)
 
 
-def with_seats_that_linger(patch: pytest.MonkeyPatch) -> None:
-    """A gateway goes on for a second after its seat has ended, unless a range tells it."""
-    changed = Candidate.view_changed
-
-    def later(self: Candidate) -> None:
-        if self.gateway is None:
-            changed(self)
-        else:
-            self._ports.scheduler.after(1_000, partial(changed, self))
-
-    patch.setattr(Candidate, "view_changed", later)
-
-
 def with_slow_commits(patch: pytest.MonkeyPatch) -> None:
     """The deciding entry, its answer, and the resolving of intents each come late."""
     send = Leaders.send
@@ -213,13 +196,19 @@ def with_an_eager_cleaner(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(limits, "CLEANER_ABANDONED_MS", 0)
 
 
+def with_a_short_sweep(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(workload, "SWEEP_SECONDS", 3)
+
+
 def with_large_commits(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 1)
     patch.setattr(limits, "DECIDING_PIECES_MAX", 1)
 
 
 def with_lost_messages(patch: pytest.MonkeyPatch) -> None:
+    """Clients that queue for a row then need long to finish."""
     patch.setattr(servers, "LATE_MS", (2_600,))
+    patch.setattr(run, "FINISH_SECONDS_MAX", 120)
 
 
 def with_dead_spans(patch: pytest.MonkeyPatch) -> None:
@@ -239,10 +228,6 @@ def late(setting: Setting, one_in: int = 4) -> Setting:
     return replace(setting, late_one_in=one_in)
 
 
-def without_oracle(setting: Setting) -> Setting:
-    return replace(setting, held_ms=3_600_000, held_level=RELEASE_4)
-
-
 CASES = {
     # The clock
     "a commit doesn't carry the clock": Case(
@@ -255,24 +240,11 @@ CASES = {
         BANK,
         side_effects=MONEY,
     ),
-    "a commit without an oracle doesn't carry the clock": Case(
-        around(Commit, "_decide", lambda right, self, at_us, locks: right(self, 1, locks)),
-        STALE,
-        without_oracle(BANK),
-        side_effects=SHARED,
-    ),
     "the clock hears nothing": Case(
         always(SeatClock, "hear"), STALE, BANK, side_effects=(MONEY, OUT_OF_ORDER)
     ),
     "the clock doesn't hear intents": Case(
-        unheard(steps.PREPARE), STALE, NAMES, with_slow_commits, side_effects=INDEX, first=3
-    ),
-    "a seat begins at its wall clock": Case(
-        around(Candidate, "_on_gateway_opened", opened_at_the_wall_clock),
-        STALE,
-        under(without_oracle(LISTS), "usurp"),
-        seconds=2,
-        side_effects=CYCLE,
+        unheard(steps.PREPARE), STALE, NAMES, with_slow_commits, side_effects=INDEX, first=4
     ),
     # Reads
     "a get ignores unlogged intents": Case(always(RowLocks, "hides", False), STALE, LISTS, with_slow_commits),
@@ -300,31 +272,15 @@ CASES = {
     ),
     "a read ignores the past": Case(always(Versions, "_is_newer", False), INDEX, NAMES, side_effects=STALE),
     # Seats
-    "a replica answers an old seat": Case(
-        answered_to_any_seat,
-        STALE,
-        under(BANK, "usurp"),
-        with_seats_that_linger,
-        2,
-        side_effects=MONEY,
-    ),
-    "a leader serves an old seat": Case(
-        always(LeaderStep, "is_deposed", False),
-        (*STALE, *SHARED, "had left"),
-        under(without_oracle(LISTS), "usurp"),
-        with_seats_that_linger,
-        2,
-        side_effects=CYCLE,
-        first=6,
-    ),
     "a seat outlasts a commit that is left": Case(
         setting_first(SessionWrites, "close", _may_commit=False),
         "after its client had left",
         replace(late(LISTS), leaves_one_in=3),
+        with_servers_that_survive,
         seconds=1,
     ),
     "a seat gets a second gateway": Case(
-        around(Candidate, "_has_won", lambda right, self: self._metadata.view.seat.node == self._peers.me),
+        around(Candidate, "_has_won", lambda right, self: self._seat.node == self._peers.me),
         (*STALE, *SHARED, STUCK, "records", "had left"),
         replace(late(LISTS), leaves_one_in=10),
         seconds=1,
@@ -344,7 +300,7 @@ CASES = {
         first=1,
     ),
     "a lost lock is taken again": Case(
-        always(GrantedStep, "has_lost", False), SHARED, under(BANK, "depose"), seconds=1, first=7
+        always(GrantedStep, "has_lost", False), SHARED, under(BANK, "depose"), seconds=1, first=8
     ),
     "an ended transaction keeps its locks": Case(
         always(LockServer, "is_alive", True), STUCK, under(BANK, "resign"), seconds=1
@@ -381,7 +337,7 @@ CASES = {
         with_lost_messages,
         8,
         side_effects=LEFTOVERS,
-        first=9,
+        first=14,
     ),
     "a large commit's intents hide nothing": Case(
         always(SeatReadServer, "_hidden_span"),
@@ -390,7 +346,7 @@ CASES = {
         with_large_commits,
         side_effects=MONEY,
     ),
-    "records stay": Case(always(Records, "forget"), "records", BANK),
+    "records stay": Case(always(Records, "forget"), "records", BANK, with_a_short_sweep),
     # Dead spans
     **{
         name: Case(mistake, (INDEX, *STALE), NAMES, with_dead_spans, 1)
@@ -420,10 +376,6 @@ def test_seeds_find_mistakes(name: str) -> None:
 
 
 TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
-    "the clock doesn't hear locks": (
-        unheard(steps.LOCK),
-        test_clock.test_a_commit_is_later_than_what_its_locks_have_seen,
-    ),
     "the clock doesn't hear loads": (unheard(steps.LOAD), test_clock.test_a_commit_is_later_than_its_loads),
     "a moment isn't confirmed": (
         around(
@@ -434,6 +386,11 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
             ),
         ),
         test_clock.test_a_deposed_seat_gives_no_moment,
+    ),
+    "a replica answers an old seat": (answered_to_any_seat, test_clock.test_a_deposed_seat_gives_no_moment),
+    "a leader serves an old seat": (
+        always(LeaderStep, "is_deposed", False),
+        test_clock.test_a_deposed_seat_gets_no_lock,
     ),
     "a value without a lock isn't confirmed": (
         always(LockTaker, "needs_confirmation", False),
@@ -480,7 +437,7 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
         test_commit.test_a_commit_passes_the_intent_of_another_that_shares_its_lock,
     ),
     "a commit that was given up is tried again": (
-        always(commit.Attempts, "give_up"),
+        always(SessionWrites, "give_up_commit"),
         partial(
             test_lost_range.test_rows_that_are_missing_after_a_client_gave_up_never_come, step=steps.INTEND
         ),
