@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
+from msgspec import structs
 from tests.harness.ending import assert_all_was_right
 from tests.harness.keyspaces import LEADERS, keyspace_cql
 from tests.harness.virtual_ring import LOSE, PASS, Ring, as_int, everything_passes
@@ -19,8 +20,9 @@ from ourodb.node.member import Member
 from ourodb.query.coordinator.fetches import AnyFetch
 from ourodb.replication.ranges.client.staleness import STALE_MS_MAX
 from ourodb.replication.ranges.replica import snapshot_source
+from ourodb.replication.ranges.replica.history_fetch import NEVER_US
 from ourodb.replication.ranges.replica.replica import RangeReplica
-from ourodb.replication.ranges.replica.snapshot_messages import SnapshotChunk, encode
+from ourodb.replication.ranges.replica.snapshot_messages import encode
 from ourodb.replication.replica.reads import RowCommand
 from ourodb.server.admin.status import status_report
 from ourodb.sim.machine import Machine
@@ -69,14 +71,12 @@ def groups(machine: Machine) -> Iterable[RangeReplica]:
 
 
 def sources_give_no_history(monkeypatch):
-    """They answer a fetch as those of 0.4.0 do."""
+    """They answer a fetch as if they knew none of their rows' history."""
 
-    def as_released(given):
-        return encode(
-            SnapshotChunk(given.epoch, given.applied, given.entries, given.snapshot, given.rows, given.leads)
-        )
+    def without_history(given):
+        return encode(structs.replace(given, past_since_us=NEVER_US, past=(), past_cursor=None))
 
-    monkeypatch.setattr(snapshot_source, "encode", as_released)
+    monkeypatch.setattr(snapshot_source, "encode", without_history)
 
 
 class Bank(Ring):

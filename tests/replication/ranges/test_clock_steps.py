@@ -16,8 +16,6 @@ from tests.harness.virtual_ring import Ring
 from ourodb.backup.load.requests import begin
 from ourodb.base import limits
 from ourodb.base.ports import MICROS, NodeId
-from ourodb.cluster.gossip.features import NEWEST
-from ourodb.cluster.metadata.commands import AllKnow
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.cql.wire.codes import Consistency
 from ourodb.server.admin.clock import clock_report, warnings_of_lead, warnings_of_step
@@ -35,8 +33,8 @@ KEYSPACE = (
 class Cluster(Seated):
     """One value is written to a key of PostgreSQL and to a row of CQL, with a TTL of an hour."""
 
-    def __init__(self, nodes: int = 3, *, holds_upgrade: bool = False) -> None:
-        super().__init__(nodes, holds_upgrade=holds_upgrade, holds_clock_steps=True)
+    def __init__(self, nodes: int = 3, *, holds_steps: bool = True) -> None:
+        super().__init__(nodes, holds_clock_steps=holds_steps)
         self.done(0, KEYSPACE.format(nodes))
         self.done(0, "CREATE TABLE ks.t (id int PRIMARY KEY, n int)")
         self.run_for(3)
@@ -319,14 +317,16 @@ def test_timestamps_that_are_a_year_ahead_name_times_and_expire(is_restarted: bo
 
 
 def test_a_lead_of_unknown_age_refuses_all_earlier_times_and_excuses_no_other_step() -> None:
-    cluster = Cluster(holds_upgrade=True)
+    cluster = Cluster(holds_steps=False)
     cluster.step(HOUR_S)
     cluster.run_for(7)
     _, during_us = cluster.write()
     cluster.run_for(20)
     cluster.step(-HOUR_S)
     cluster.run_for(7)
-    cluster.submit(AllKnow(NEWEST))
+    for machine in cluster.machines:
+        machine.holds_clock_steps = True
+    cluster.restart_all(0)
     cluster.until(lambda: cluster.node(0).view.timeline.count)
     cluster.run_for(3)
     value, after_us = cluster.write()
@@ -349,8 +349,8 @@ def test_a_start_with_a_dead_battery_is_corrected_at_once() -> None:
     assert cluster.as_of(time_us) == value
 
 
-def test_nodes_that_may_be_rolled_back_follow_as_the_older_release_does_and_refuse_the_times() -> None:
-    cluster = Cluster(holds_upgrade=True)
+def test_nodes_that_hold_no_steps_follow_them_and_refuse_the_times() -> None:
+    cluster = Cluster(holds_steps=False)
     cluster.step(DAY_S)
     cluster.run_for(7)
     assert cluster.errors_s() == [DAY_S] * 3
@@ -363,9 +363,9 @@ def test_nodes_that_may_be_rolled_back_follow_as_the_older_release_does_and_refu
     assert cluster.node(0).view.timeline.count == 0
 
 
-@pytest.mark.parametrize("holds_upgrade", [False, True])
-def test_a_backup_from_next_year_restores(holds_upgrade: bool) -> None:
-    source, target = Cluster(1), Cluster(1, holds_upgrade=holds_upgrade)
+@pytest.mark.parametrize("holds_steps", [False, True])
+def test_a_backup_from_next_year_restores(holds_steps: bool) -> None:
+    source, target = Cluster(1), Cluster(1, holds_steps=holds_steps)
     source.restart_all(YEAR_S)
     committed_us = source.connect().commit({key(1): b"saved"})
     source.run_for(1)

@@ -12,7 +12,6 @@ import pytest
 from tests.harness.connections import Connection
 from tests.harness.virtual_ring import Ring, as_int
 
-from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cql.schema.snapshot import decode_schema, encode_schema
 from ourodb.cql.types import BIGINT, INT
 from ourodb.errors import InvalidRequest
@@ -142,12 +141,3 @@ def test_the_option_comes_and_goes(ring: Ring) -> None:
 )
 def test_what_is_refused(ring: Ring, text: str, told: str) -> None:
     assert told in str(ring.run(0, text).error)
-
-
-def test_all_members_must_know_the_option(ring: Ring, monkeypatch: pytest.MonkeyPatch) -> None:
-    ring.done(0, f"CREATE KEYSPACE old WITH {LED}")
-    monkeypatch.setattr(
-        ring.node(0).processor.compiler, "members_without", lambda level: ["10.0.0.2"] * (level == RELEASE_3)
-    )
-    for text in (f"CREATE KEYSPACE no WITH {LED} AND", "ALTER KEYSPACE old WITH"):
-        assert "upgrade 10.0.0.2 first" in str(ring.run(0, f"{text} timestamps = 'wish'").error)

@@ -99,8 +99,8 @@ class PeerIdentity:
         address: where it listens for its peers and wants to be reached.
         cluster_name: nodes of clusters with other names never speak with each other.
         cluster_id: None for a node that hasn't joined yet.
-        level: the feature level of its release; 0 before RELEASE_4.
-        machine: its ``--host-id``, of which peers get ``MACHINE_LENGTH_MAX`` characters; empty before RELEASE_4.
+        level: the feature level of its release; 0 from those before 0.3.0, which name none.
+        machine: its ``--host-id``, of which peers get ``MACHINE_LENGTH_MAX`` characters.
     """
 
     host_id: UUID

@@ -23,13 +23,10 @@ FAILED: Final = 0x02
 CONGESTED: Final = 0x04
 """Flag of a reply: its sender is overloaded (``replication.congestion``)."""
 
-POSITIONED: Final = 0x08
-"""Flag of a reply to LEAD_READ: the body ends with the position of a range (``node.compat.release_2.reads``)."""
-
 
 @unique
 class Verb(IntEnum):
-    """The type of a message. The numbers never change."""
+    """The type of a message. The numbers never change, and those of ``RETIRED`` are never used again."""
 
     # The data plane
     WRITE = 1
@@ -59,10 +56,6 @@ class Verb(IntEnum):
     STREAM = 14
     """Requests rows or Paxos states of a moving range."""
 
-    LEAD = 15
-    """A write to a range, as release b5f00b0 sends it."""
-    LEAD_READ = 16
-    """A read by the leader of a range, as release b5f00b0 asks for it."""
     COPY = 17
     """A message between the replicas of a range; it has no reply."""
     COPIES = 28
@@ -73,22 +66,10 @@ class Verb(IntEnum):
     """Lists the quiescent ranges that the sender leads, or replies to that; see
     ``cluster.raft.quiescence_heartbeat``.
     """
-    CARRY = 21
-    """A transaction for the leader of its rows, as release b5f00b0 sends it."""
-    KEEP = 22
-    """The receiver is to apply intents, as release b5f00b0 says it."""
-    LEAD_ALL = 24
-    """Several writes to a range, as release b5f00b0 sends them."""
-    LEAD_READS = 25
-    """Several reads by the leader of a range, as release b5f00b0 asks for them."""
-    READ_NEAR = 26
-    """A read at ONE by the receiver's replica of a range, as release b5f00b0 asks for it."""
     SQL_PAGE = 23
     """The next page of a result that the receiver keeps; see ``query.session.sql``."""
     HAND_OVER = 18
     """Data that only a leaving or removed node may have; see ``replication.ring.handover``."""
-    TRANSACT = 31
-    """One step of a transaction, as release b5f00b0 sends it."""
     REFILL = 20
     """Rows of a range, and entries of its log, for a replica that lacks them."""
     SCRUB = 19
@@ -130,3 +111,8 @@ class Verb(IntEnum):
 
 
 VERBS: Final = {int(verb): verb for verb in Verb}
+
+RETIRED: Final = (15, 16, 21, 22, 24, 25, 26, 31)
+"""The numbers of verbs that only earlier releases have."""
+
+assert VERBS.keys().isdisjoint(RETIRED)

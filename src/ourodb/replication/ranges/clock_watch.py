@@ -19,7 +19,6 @@ import structlog
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.base.timeline import UNCHECKED, ClockStep, Timeline
-from ourodb.cluster.gossip import features
 from ourodb.cluster.gossip.common_time import CommonTime
 from ourodb.cluster.metadata.commands import StepClock
 from ourodb.cluster.metadata.metadata import Metadata
@@ -58,7 +57,7 @@ class ClockWatch:
     def view_changed(self, view: ClusterView) -> None:
         """Call this before any timestamp is given under the view: its timeline fits only the time after the step."""
         self._view, timeline = view, view.timeline
-        if self._is_on and not self._time.may_hold and view.supports(features.CLOCK_STEPS):
+        if self._is_on and not self._time.may_hold:
             self._time.may_hold = True
             self._time.tick()
         if timeline.count > self._time.steps_known:

@@ -7,7 +7,7 @@ that refuses the whole question has read nothing.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
 
@@ -74,18 +74,6 @@ class ReadAnswer(msgspec.Struct, array_like=True):
     failed: Sequence[tuple[int, bytes]]
     at_us: int = 0
     mark: SentMark | None = None
-
-
-class ReadDialect(Protocol):
-    """Translates reads into the messages of an older release, which take one read at most."""
-
-    def encode(self, question: ReadQuestion, start: bytes) -> tuple[int, bytes]:
-        """The verb and body of a question to the range that begins at the position ``start``."""
-        ...
-
-    def decode(self, verb: int, flags: int, body: bytes) -> ReadAnswer:
-        """The answer to a question that was sent with this verb. Its read has the number 0."""
-        ...
 
 
 encode = msgspec.msgpack.Encoder().encode

@@ -6,11 +6,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.commands import Leave
 from ourodb.cluster.metadata.departure import (
     awaited_by,
-    cancellations,
+    cancellation,
     departures,
     replacements_in_the_way,
     together,
@@ -29,11 +28,8 @@ OnRemoved = Callable[[list[str] | OuroError], None]
 
 
 def cancel(metadata: Metadata, nodes: Sequence[NodeId], done: OnApplied) -> None:
-    """Take back what these members were to do. Raises as ``cancellations``."""
-    commands = cancellations(metadata.view, nodes, metadata.wall_ms)
-    each = together(len(commands), done)
-    for command in commands:
-        metadata.submit_member(command, each)
+    """Take back what these members were to do. Raises as ``cancellation``."""
+    metadata.submit_member(cancellation(metadata.view, nodes, metadata.wall_ms), done)
 
 
 def send_away(
@@ -54,8 +50,7 @@ def send_away(
         return _send_away(metadata, peers, range_store, nodes, done, is_dead=is_dead, is_forced=is_forced)
     others = [node for node in nodes if node not in newcomers]
     # A removal that would be refused must not cancel anything.
-    for command in cancellations(view, newcomers, metadata.wall_ms):
-        view, _ = carry_out(view, command)
+    view, _ = carry_out(view, cancellation(view, newcomers, metadata.wall_ms))
     departures(view, others, live, is_dead=is_dead, is_forced=is_forced)
 
     def on_cancelled(outcome: Applied | OuroError) -> None:
@@ -128,7 +123,7 @@ def _send_away(
         take_census(peers, others, lambda states: force({**states, peers.me: own}))
 
     holders = {node for one in view.ranges.values() if {*nodes} & {*one.holders} for node in one.holders}
-    if is_dead and is_forced and holders and view.supports(features.FORCED_RANGES):
+    if is_dead and is_forced and holders:
         range_store.states(ask_others, are_measured=False)
     else:
         depart([])

@@ -23,7 +23,7 @@ from ourodb.storage.write.past import NOT_HELD_US, Past
 
 
 def safe_point_of(state: NodeState) -> int:
-    """Return a node's safe point. A node of an older release has none, and holds nothing back."""
+    """Return a node's safe point. A node that has announced none holds nothing back."""
     second = state.text(SAFE_POINT).partition(" ")[0]
     return int(second) * MICROS if second.isdecimal() else NOT_HELD_US
 

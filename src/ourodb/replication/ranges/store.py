@@ -19,7 +19,6 @@ from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.base.ports import DATA, URGENT, Link, NodeId, Timer
 from ourodb.base.timeline import Timeline
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.history import retention_s
 from ourodb.cluster.metadata.view import ClusterView, blank_view
 from ourodb.cluster.peer.messages import Verb
@@ -33,7 +32,6 @@ from ourodb.errors import OuroError, ProtocolError
 from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.messages import Aborted, NotLeading
 from ourodb.replication.pipeline import Pipelines
-from ourodb.replication.ranges.placement.affinity import Affinity
 from ourodb.replication.ranges.placement.auto_merge import AutoMerge
 from ourodb.replication.ranges.placement.auto_split import AutoSplit
 from ourodb.replication.ranges.placement.leftovers import Leftovers
@@ -125,7 +123,6 @@ class RangeStore:
         scrub: compares the rows here with those of other replicas.
         sampled: the keys that requests name, from which the load balancer takes split points.
         load_balancer: spreads the requests over the nodes.
-        affinity: the nodes that send the ranges their steps.
         safe_point: how far back PostgreSQL's snapshots need the history.
         is_past_held: no old values or truncated tables expire, since a backup is about to copy the store.
         is_time_settled: if not, the node has only its own clock, by which nothing may expire.
@@ -187,9 +184,8 @@ class RangeStore:
         self.auto_merge = AutoMerge(self.replicas, self.loads, merges, peers.now_ms)
         self._replica_changes = ReplicaChanges(self.replicas, peers, submit)
         self.sampled = SampledKeys()
-        self.affinity = Affinity(lambda: peers.me)
         self.load_balancer = LoadBalancer(
-            self.replicas, lambda: self._view, peers, self.loads, self.sampled, self.affinity, submit
+            self.replicas, lambda: self._view, peers, self.loads, self.sampled, submit
         )
         self._preferred_leader = PreferredLeader(self.replicas, peers, self._ask_to_lead)
         self.full_disks = FullDisks(ports.store, peers)
@@ -265,7 +261,6 @@ class RangeStore:
         for number in [each.id for each in ended if each.id in self._held and each.id not in held]:
             del self._held[number]
             self.replicas.pop(number).lifecycle.stop()
-            self.affinity.forget(number)
         self._leftovers.view_changed(view, self._held)
         for number, each in held.items():
             self._leftovers.hold(each, view.epoch, held.values())
@@ -798,10 +793,9 @@ class RangeStore:
         replica.lead(change)
 
     def count(self, replica: RangeReplica, position: bytes) -> None:
-        """Add a request that needs no log entry to a leader's load. Nodes of 0.4.0 don't, and would seem idle."""
-        if self._peers.supports(features.LOAD_BALANCING):
-            replica.requests += 1
-            self.sampled.note(replica.range.id, position)
+        """Add a request that needs no log entry to a leader's load."""
+        replica.requests += 1
+        self.sampled.note(replica.range.id, position)
 
     def read(self, number: int, position: bytes, end: bytes | None, at_us: int, done: OnCommitted) -> None:
         """Call ``done`` when the rows of [position, end) can be read here (``RangeReplica.read``, ``reach``)."""

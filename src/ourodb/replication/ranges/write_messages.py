@@ -166,7 +166,7 @@ StepKind = NewType("StepKind", int)
 
 
 class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
-    """A step of an open transaction, for ascending keys of one range. Only from RELEASE_4 on.
+    """A step of an open transaction, for ascending keys of one range.
 
     Some kinds of step put other arguments into ``grants``, ``values``, ``anchor`` and ``mode``, and four share
     ``xid_or_number``. ``kv.messages.step_requests`` builds each kind, and reads these arguments by their names.
@@ -286,11 +286,9 @@ class Evaluation(msgspec.Struct):
 class Job(Protocol):
     """The statements of a command, compiled and bound. ``query.session.evaluation`` implements it."""
 
-    def command(self, *, names_reads: bool) -> Command:
+    def command(self) -> Command:
         """Return the job's partitions, reads and program.
 
-        Args:
-            names_reads: name the reads even where the leader could read its store.
         Raises:
             InvalidRequest: a value is missing or wrong.
         """

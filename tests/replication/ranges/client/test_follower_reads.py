@@ -9,7 +9,6 @@ import pytest
 from tests.replication.ranges.client.test_read_batches import Noting
 from tests.replication.ranges.rings import WHOLE, Spread
 
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import HEADER_BYTES, Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import Unavailable
@@ -19,11 +18,9 @@ from ourodb.sim.faults.paths import between
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("verb", [Verb.RANGE_READ, Verb.READ_NEAR], ids=["now", "during an upgrade"])
-def test_the_nearest_copy_answers(verb: Verb) -> None:
+def test_the_nearest_copy_answers() -> None:
     spread = Spread()
     node = spread.node(spread.asked)
-    node.coordinator.peers.feature_level = features.NEWEST if verb == Verb.RANGE_READ else features.RELEASE_2
     links = node.peers.links
     for each in list(links):
         links[each] = Noting(links[each])
@@ -36,8 +33,8 @@ def test_the_nearest_copy_answers(verb: Verb) -> None:
         if spread.position in message
     ]
     assert nearest in spread.range.nodes
-    assert message[0] == verb
-    assert verb == Verb.READ_NEAR or decode_question(message[HEADER_BYTES:]).source == NEAREST
+    assert message[0] == Verb.RANGE_READ
+    assert decode_question(message[HEADER_BYTES:]).source == NEAREST
 
 
 @pytest.mark.parametrize("is_heard", [True, False], ids=["dies", "is silent"])

@@ -5,15 +5,11 @@ If this fails, one client's read holds up or fails another's, or shows what isn'
 
 from __future__ import annotations
 
-import struct
-
-import msgspec
 import pytest
 from tests.replication.ranges.client.test_write_batches import COUNT, Crowd
 
 from ourodb.base.ports import Link
-from ourodb.cluster.gossip import features
-from ourodb.cluster.peer.messages import HEADER_BYTES, POSITIONED, Verb
+from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import ReadFailure, ReadTimeout, StoreError
 from ourodb.node.member import Member
@@ -92,43 +88,8 @@ def test_they_go_in_one_message() -> None:
     readers.read()
     assert readers.led.world.run_until(readers.are_done, 1)
     assert readers.found() == ALL
-    assert (readers.sent(Verb.RANGE_READ), readers.sent(Verb.LEAD_READ)) == (1, 0)
+    assert readers.sent(Verb.RANGE_READ) == 1
     readers.led.finish()
-
-
-def test_until_all_members_know_the_message_each_goes_alone() -> None:
-    readers = Readers()
-    readers.node.coordinator.peers.feature_level = features.RELEASE_2
-    readers.read()
-    assert readers.led.world.run_until(readers.are_done, 1)
-    assert readers.found() == ALL
-    assert (readers.sent(Verb.RANGE_READ), readers.sent(Verb.LEAD_READ)) == (0, COUNT)
-    readers.led.finish()
-
-
-def test_a_node_of_b5f00b0_is_answered_in_its_words() -> None:
-    """It reads the answer to LEAD_READS as an array of four, and looks for the position after a LEAD_READ's chunk."""
-    readers = Readers()
-    leader, number = readers.leader.program.member, readers.group.range.id
-    rows = leader.rows.of(readers.table)
-    commands = [RowCommand(rows, position, b"", 0) for position in readers.positions[:2]]
-    reads = [(int(Verb.READ_ROW), command.body(digest=False)) for command in commands]
-    back = Noting(leader.peers.links[readers.node.peers.me])
-    for request, verb, body in (
-        (8, Verb.LEAD_READS, msgspec.msgpack.encode([number, [*reads, (int(Verb.READ_SLICES), b"none")]])),
-        (16, Verb.LEAD_READ, struct.pack(">IB", number, Verb.READ_ROW) + reads[0][1]),
-        (24, Verb.READ_NEAR, struct.pack(">IBBQ", number, Verb.READ_ROW, 0, 1) + reads[1][1]),
-    ):
-        leader.foundation.receive(back, readers.node.peers.message(verb, body, request))
-    assert readers.led.world.run_until(lambda: len(back.messages) == 3, 1)
-    several, one, near = sorted(back.messages, key=lambda message: message[2:6])
-    chunks = [command.run().encode() for command in commands]
-    index, term, given, refused = msgspec.msgpack.decode(several[HEADER_BYTES:])
-    assert (given, refused) == ([[0, chunks[0]], [1, chunks[1]]], [2])
-    assert 0 < index <= readers.group.applied
-    assert one[1] & POSITIONED
-    assert one[HEADER_BYTES:] == chunks[0] + struct.pack(">QQ", index, term)
-    assert near[HEADER_BYTES:] == struct.pack(">QQ", index, 0) + chunks[1]
 
 
 def test_rows_on_disk_come_later_and_hold_up_nobody(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -95,7 +95,7 @@ def test_what_was_said_before_counts_no_more() -> None:
     assert staleness.answers(RANGE)
     world.now_ms += 10
     staleness.heard(RANGE, world.now_ms, None)
-    assert not staleness.answers(RANGE), "a leader of an older release doesn't say what he has shown"
+    assert not staleness.answers(RANGE), "the answer doesn't say what the leader has shown"
     staleness.heard(RANGE, world.now_ms, (5, 2))
     assert staleness.answers(RANGE)
     world.now_ms += 10

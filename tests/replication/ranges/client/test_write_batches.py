@@ -9,7 +9,6 @@ import pytest
 from tests.replication.ranges.rings import Led, groups
 
 from ourodb.base.ports import Link
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import RequestError
@@ -157,14 +156,4 @@ def test_each_client_is_told_when_the_leader_dies(after_s: float) -> None:
     crowd.led.world.run_for(5)
     assert crowd.rows(crowd.lead_of(1)[0]) >= done
     crowd.leader.start()
-    crowd.led.finish()
-
-
-def test_until_all_members_know_the_message_each_goes_alone(monkeypatch: pytest.MonkeyPatch) -> None:
-    crowd = Crowd()
-    monkeypatch.setattr(features, "RANGE_VERBS", features.NEWEST + 1)
-    crowd.write()
-    assert crowd.led.world.run_until(crowd.are_told, 1)
-    assert crowd.outcomes == [None] * COUNT
-    assert crowd.link.together == 0
     crowd.led.finish()

@@ -102,7 +102,7 @@ def test_postgres_reads_the_moments_of_the_fetches_too(has_elections):
     commits.check()
 
 
-def test_a_source_of_an_older_release_gives_no_history_and_none_is_claimed(monkeypatch):
+def test_no_history_is_claimed_that_no_source_gives(monkeypatch):
     ring = Seated(3)
     commits = Commits(ring, 3)
     commits.add(10)
@@ -128,8 +128,8 @@ def test_a_move_copies_the_longest_history_although_the_leader_has_less(monkeypa
     ring = Seated(4)
     ring.move(KEYS[0], 0, 1, 2)
     commits = Commits(ring, 6)
-    with monkeypatch.context() as older:
-        sources_give_no_history(older)
+    with monkeypatch.context() as patch:
+        sources_give_no_history(patch)
         for index in reversed(short):
             commits.add(3)
             refetch(ring, index, lambda: None)

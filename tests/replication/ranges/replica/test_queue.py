@@ -29,9 +29,9 @@ from ourodb.replication.ranges.replica.contention import Contention
 from ourodb.replication.ranges.replica.context import ReplicaContext
 from ourodb.replication.ranges.replica.full_disks import FullDisks
 from ourodb.replication.ranges.replica.intents import Intents, make_intent_table
-from ourodb.replication.ranges.replica.locks import Holder, Locks, Purpose
+from ourodb.replication.ranges.replica.locks import Holder, Purpose
 from ourodb.replication.ranges.replica.log_retention import LogBudget
-from ourodb.replication.ranges.replica.queue import Change, Changes
+from ourodb.replication.ranges.replica.queue import Change
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.timestamps import Timestamps
 from ourodb.storage.engine.memory import MemoryStore
@@ -144,17 +144,3 @@ def test_a_change_that_was_cut_off_the_log_holds_nobody_up() -> None:
     change("fourth", Condition())
     hear(AppendReply(4, True, 6))
     assert told == {"third": None, "fourth": None}
-
-
-def test_a_write_waits_for_the_lock_of_a_partition_that_it_has_not_taken() -> None:
-    """A gateway of release 2 sends such writes. The other transaction would overwrite one from what it has read."""
-    changes = Changes(Locks(Intents(make_intent_table("bank", 1)), lambda: 0, lambda position: None))
-    changes.locks.take(Holder(b"other", Purpose.TAKE, 0, frozenset([POSITION])))
-    batch = Holder(b"batch", Purpose.TAKE, 0, frozenset([b"list"]))
-    changes.locks.take(batch)
-    holder = Holder(b"batch", Purpose.WRITE, batch.grant, batch.positions)
-    write = Change((DELETION,), lambda error: None, holder=holder)
-    changes.put_back([write])
-    assert changes.choose() == []
-    changes.locks.drop(b"other")
-    assert changes.choose() == [write]

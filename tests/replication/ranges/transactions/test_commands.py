@@ -1,4 +1,4 @@
-"""Commands that leaders evaluate for another node: every kind, in today's words and in those of an upgrade.
+"""Commands that leaders evaluate for another node: every kind.
 
 If this fails, a statement means something else at the leader than at the node that was asked, or a transaction that
 meets a split, a change of the schema or a repeated message takes place by half, or twice.
@@ -16,7 +16,6 @@ from tests.harness.keyspaces import LEADERS, keyspace_cql
 from tests.harness.virtual_ring import HOLD, PASS, TWICE, Message, Ring, as_int, everything_passes
 from tests.replication.ranges.transactions.bank import CHAIN, is_onward, leaders, make_bank, payments
 
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.client_messages import encode_query
 from ourodb.cql.wire.codes import BATCH_UNLOGGED, FLAG_TRACING, QUERY, Consistency
@@ -35,19 +34,13 @@ def bank() -> Ring:
     return ring
 
 
-@pytest.fixture(params=["today", "upgrade"])
-def ring(bank: Ring, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Ring]:
-    if request.param == "upgrade":
-        monkeypatch.setattr(features, "RANGE_VERBS", features.NEWEST + 1)
+@pytest.fixture
+def ring(bank: Ring) -> Iterator[Ring]:
     # The steps that end the last transaction come after its answer.
     bank.run_for(0.1)
     bank.seen.clear()
     yield bank
-    verbs = {message.verb for message in bank.seen}
-    assert (Verb.RANGE_WRITE in verbs, Verb.TRANSACT in verbs) == (
-        request.param == "today",
-        request.param != "today",
-    )
+    assert any(message.verb == Verb.RANGE_WRITE for message in bank.seen)
 
 
 def table(ring: Ring, columns: str, keyspace: str = "ks") -> str:

@@ -1,4 +1,4 @@
-"""Transactions of which a leader or the gateway dies at each of its messages, while others want the same accounts.
+"""Transactions of which a leader dies at each of its messages, while others want the same accounts.
 
 If this fails, one machine that dies keeps accounts closed, or leaves a payment half done.
 """
@@ -6,43 +6,17 @@ If this fails, one machine that dies keeps accounts closed, or leaves a payment 
 from __future__ import annotations
 
 import pytest
-from tests.harness.virtual_ring import LOSE, PASS, Message, Ring, as_int
+from tests.harness.virtual_ring import LOSE, PASS, Message
 from tests.replication.ranges.transactions.bank import (
-    ACCOUNTS,
-    CENTS,
     CHAIN,
-    TRANSFER,
     WAIT_S_MAX,
     leaders,
     make_bank,
     payments,
 )
 
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import WriteTimeout
-
-STEPS_MIN = 6
-"""A transaction over two ranges, in the steps of release b5f00b0, asks other nodes so often at least."""
-
-
-def pay_and_die(ring: Ring, coordinator: int, step: int) -> bool:
-    """Whether the payment went on after so many steps: then nothing later arrived, and its coordinator is dead."""
-    asked = 0
-
-    def fate(message: Message) -> str:
-        nonlocal asked
-        if message.sender != coordinator or message.verb != Verb.TRANSACT or message.is_reply:
-            return PASS
-        asked += 1
-        return LOSE if asked > step else PASS
-
-    ring.fate = fate
-    ring.ask(coordinator, TRANSFER)
-    if not ring.world.run_until(lambda: asked > step, 2):
-        return False
-    ring.machines[coordinator].kill()
-    return True
 
 
 @pytest.mark.slow
@@ -78,22 +52,3 @@ def test_each_leader_of_the_chain_dies_at_each_message(victim: int, messages: in
     for machine in ring.machines:
         for replica in ring.node(machine.index).range_store.replicas.values():
             assert (replica.intents.by_position, replica.intents.records) == ({}, {})
-
-
-@pytest.mark.slow
-def test_nobody_waits_long_for_a_gateway_that_dies_during_an_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(features, "RANGE_VERBS", features.NEWEST + 1)
-    ring = make_bank()
-    step = 0
-    *others, coordinator = leaders(ring)
-    while pay_and_die(ring, coordinator, step):
-        killed_ns = ring.world.loop.now_ns
-        ring.done(others[0], TRANSFER)
-        assert (ring.world.loop.now_ns - killed_ns) / 1e9 < WAIT_S_MAX, f"after step {step}"
-        reply = ring.done(others[0], "SELECT cents FROM bank.accounts")
-        assert sum(as_int(row[0]) or 0 for row in reply.rows) == CENTS * len(ACCOUNTS)
-        ring.start(coordinator)
-        assert ring.world.run_until(lambda: len(set(leaders(ring)) - {-1}) == 3, 60)
-        *others, coordinator = leaders(ring)
-        step += 1
-    assert step >= STEPS_MIN

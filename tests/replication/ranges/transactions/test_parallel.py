@@ -26,7 +26,6 @@ from tests.replication.ranges.transactions.bank import (
 )
 
 from ourodb.base import limits
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.leadership import Leadership
 from ourodb.errors import WriteTimeout
@@ -333,18 +332,6 @@ def test_a_table_that_is_truncated_before_the_commit(ring: Ring) -> None:
     go_on(ring)
     assert ring.reply(written).error is None
     assert balances(ring, first) == [1, 1, 1]
-
-
-def test_older_members_are_sent_nothing_new(ring: Ring) -> None:
-    first, second, third = leaders(ring)
-    for at in range(3):
-        ring.node(at).peers.feature_level = features.RELEASE_3
-    hold_answers(ring, second, first)
-    paid = ring.ask(third, WIDE)
-    ring.run_for(0.7)
-    go_on(ring)
-    assert ring.reply(paid).error is None
-    assert not any(message.verb == Verb.NOTICES or carries(message, Lock) for message in ring.seen)
 
 
 @pytest.mark.parametrize("others", [(), (5,), (25,), (5, 25)], ids=["alone", "last", "first", "parallel"])

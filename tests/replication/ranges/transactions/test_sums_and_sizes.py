@@ -9,7 +9,6 @@ import pytest
 from tests.replication.ranges.transactions.client import Client
 
 from ourodb.base import limits
-from ourodb.cluster.gossip import features
 from ourodb.errors import InvalidRequest
 
 LEDGER = "(k int, c int, s int static, v int, PRIMARY KEY (k, c))"
@@ -79,7 +78,6 @@ def test_a_value_of_no_bytes_is_null_unless_it_is_a_string(client: Client, kind:
     assert len(client.ints(f"SELECT k FROM {table} WHERE k = 1")) == (kind in ("ascii", "blob"))
 
 
-@pytest.mark.parametrize("is_upgrading", [False, True])
 @pytest.mark.parametrize(
     ("deletion", "left"),
     [
@@ -92,14 +90,8 @@ def test_a_value_of_no_bytes_is_null_unless_it_is_a_string(client: Client, kind:
     ],
 )
 def test_a_deletion_wins_in_a_counter_batch(
-    client: Client,
-    deletion: str,
-    left: list[list[int | None]],
-    is_upgrading: bool,
-    monkeypatch: pytest.MonkeyPatch,
+    client: Client, deletion: str, left: list[list[int | None]]
 ) -> None:
-    if is_upgrading:
-        monkeypatch.setattr(features, "COUNTER_DELETIONS", features.NEWEST + 1)
     table = client.table(COUNTERS)
     rows = f"UPDATE {table} SET n += 1, m += 1 WHERE k = 1 AND c IN (1, 2);"
     static = f"UPDATE {table} SET s += 1 WHERE k = 1;"

@@ -17,7 +17,6 @@ import struct
 from contextlib import suppress
 from typing import Final
 
-from ourodb.cluster.gossip import features
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import OuroError
 from ourodb.replication.peers import RequestClass
@@ -127,7 +126,7 @@ class Baselines:
     def _ask(self, number: int) -> None:
         client = self._client
         replica = client.range_store.replicas[number]
-        if not client.reaches(replica.leader) or not client.peers.supports(features.RANGE_VERBS):
+        if not client.reaches(replica.leader):
             return
         route = client.fetches.routing.find(replica.range.keyspace, replica.range.start)
         assert isinstance(route, RangeRoute)

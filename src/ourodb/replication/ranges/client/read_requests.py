@@ -12,7 +12,6 @@ from functools import partial
 from typing import Final
 
 from ourodb.base.ports import DATA, NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import FAILED, Verb
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.wire.codes import Consistency
@@ -128,8 +127,6 @@ class ReadRequest:
         self._shown = 0
         self._mark: SentMark | None = None
         self._spans: Sequence[Span] = ()
-        self._dialect = None if client.peers.supports(features.RANGE_VERBS) else client.older_reads
-        self._verb: int = Verb.RANGE_READ
         self._request = 0
         """The request's number; 0 once it has ended."""
         self._asked = NodeId(0)
@@ -147,10 +144,8 @@ class ReadRequest:
         if node == self._asked:
             if flags & FAILED:
                 self._on_failure(list(self._left), body)
-            elif self._dialect is None:
-                self._on_answer(decode_answer(body))
             else:
-                self._on_answer(self._dialect.decode(self._verb, flags, body))
+                self._on_answer(decode_answer(body))
         return not self._request
 
     def on_lost(self, node: NodeId) -> bool:
@@ -189,12 +184,10 @@ class ReadRequest:
         question = ReadQuestion(
             self._range.id, self._source, self._shown, reads, self._spans, bundles, self._mark
         )
-        if self._dialect is None:
-            body = encode(question)
-        else:
-            self._verb, body = self._dialect.encode(question, self._range.start)
         link = peers.links.get(node)
-        if link is None or not link.send(DATA, peers.message(self._verb, body, self._request)):
+        if link is None or not link.send(
+            DATA, peers.message(Verb.RANGE_READ, encode(question), self._request)
+        ):
             self._try_next(0)
 
     def _reroute(self) -> None:

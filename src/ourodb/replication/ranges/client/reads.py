@@ -15,7 +15,6 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import ReadTimeout, RequestError
 from ourodb.replication.consistency import quorum
@@ -67,11 +66,7 @@ class RangeReads(Batcher[RangeFetch]):
         is_short = command.kind == RequestClass.READ and not (command.is_sliced or command.is_long)
         if at_us:
             PastRequest(client, route, fetch, False).start()
-        elif (
-            (is_short or fetch.bundled)
-            and client.peers.supports(features.RANGE_VERBS)
-            and (replica is None or not replica.leads)
-        ):
+        elif (is_short or fetch.bundled) and (replica is None or not replica.leads):
             self.add(route, fetch)
         else:
             ReadRequest(client, route, (fetch,), command.kind).start()

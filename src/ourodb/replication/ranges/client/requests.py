@@ -14,7 +14,6 @@ from ourodb.errors import Unavailable
 from ourodb.replication.fetch_context import FetchContext
 from ourodb.replication.peers import Peers
 from ourodb.replication.ranges.client.staleness import Staleness
-from ourodb.replication.ranges.read_messages import ReadDialect
 from ourodb.replication.ranges.routes import RangeRoute
 from ourodb.replication.ranges.store import RangeStore
 
@@ -35,8 +34,6 @@ class RangeClient:
         self.refused = 0
         """How many requests have found no leader."""
         self.staleness = Staleness(range_store.replicas, range_store.quiescence.rested_ms, peers.now_ms)
-        self.older_reads: ReadDialect | None = None
-        """How reads are sent until every member knows RANGE_READ."""
         self._heard: dict[int, NodeId] = {}
 
     def when_gathered(self, send: Callable[[], None]) -> None:

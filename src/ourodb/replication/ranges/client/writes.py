@@ -15,13 +15,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence, Sized
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 import msgspec
 
 from ourodb.base import limits
 from ourodb.base.ports import DATA, NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.peer.messages import FAILED, Verb
 from ourodb.cql.schema.model import Schema
 from ourodb.cql.wire import codes
@@ -79,18 +78,6 @@ Serve = Callable[[int, Sequence[object], Sequence[Job | None], Callable[[WriteAn
 """Carries out items on this node: (number of the range, items, the job of each, what is called with the answers)."""
 
 
-class WriteDialect(Protocol):
-    """The messages of an older release, which have one item each."""
-
-    def ask(self, node: NodeId, number: int, item: object, request: int) -> bool:
-        """Send an item about the range with this number; False: the node can't be reached."""
-        ...
-
-    def answer(self, item: object, body: bytes) -> WriteAnswer:
-        """Read the reply."""
-        ...
-
-
 class Request:
     """One item on its way to the leader.
 
@@ -103,13 +90,11 @@ class Request:
         job: the compiled command, so that this node's own server need not compile it.
         may_repeat: it does no harm if two leaders carry it out.
         may_restart: it is sent again if the leader has aborted it; for ``GAVE_WAY`` only after its first try.
-        dialect: an older release's message format; None: it goes in RANGE_WRITE.
     """
 
     __slots__ = (
         "asked_before",
         "command",
-        "dialect",
         "done",
         "is_redirected",
         "item",
@@ -142,7 +127,6 @@ class Request:
         self.job: Job | None = None
         self.may_repeat = False
         self.may_restart = False
-        self.dialect: WriteDialect | None = None
         self.asked_before = NodeId(0)
         self.is_redirected = False
         self.until_ms = 0
@@ -157,19 +141,12 @@ class RangeWrites(Batcher[Request]):
 
     Attributes:
         serve: this node's own server; set by it.
-        older: how items are sent until every member knows RANGE_WRITE.
     """
 
     def __init__(self, client: RangeClient) -> None:
         super().__init__(client)
         self.client = client
         self.serve: Serve
-        self.older: WriteDialect | None = None
-
-    @property
-    def dialect(self) -> WriteDialect | None:
-        """The older release's messages that new requests must use; None for the current ones."""
-        return None if self.client.range_store.view.supports(features.RANGE_VERBS) else self.older
 
     def admit(
         self, routes: Iterable[RangeRoute], level: int, mutations: Sequence[Mutation] | None = None
@@ -212,7 +189,7 @@ class RangeWrites(Batcher[Request]):
             return
         request = Request(route, Bundle(encoded), (), level, RequestClass.WRITE, done)
         request.may_restart = True
-        self._submit(request)
+        self.add(route, request)
 
     def write_independently(
         self, changes: Mapping[RangeRoute, Sequence[Mutation]], level: int, done: OnWritten
@@ -231,7 +208,7 @@ class RangeWrites(Batcher[Request]):
         """Write a mutation from a backup, with the timestamps that it has. Raises as ``write``."""
         self.admit((route,), level, (mutation,))
         kind = kind_of(1, check_size((mutation,)))
-        self._submit(Request(route, Restore(mutation.encode()), (mutation.position,), level, kind, done))
+        self.add(route, Request(route, Restore(mutation.encode()), (mutation.position,), level, kind, done))
 
     def spread(self, routes: Sequence[RangeRoute], level: int, done: OnWritten) -> None:
         """Have the log of each range name this node's epoch. After ``done``, no leader goes by an older schema."""
@@ -240,23 +217,18 @@ class RangeWrites(Batcher[Request]):
             self._write(route, (), level, on_part)
 
     def _write(self, route: RangeRoute, mutations: Sequence[Mutation], level: int, done: OnWritten) -> None:
-        self._submit(
-            Request(route, mutations, (), level, kind_of(len(mutations), check_size(mutations)), done)
+        self.add(
+            route, Request(route, mutations, (), level, kind_of(len(mutations), check_size(mutations)), done)
         )
-
-    def _submit(self, request: Request) -> None:
-        """Send a write of mutations in the format that all members know."""
-        request.dialect = self.dialect
-        self.add(request.route, request)
 
     def _send(self, route: RangeRoute, wanted: Sequence[Request]) -> None:
         is_outdated = self.client.fetches.routing.is_outdated(route)
-        if len(wanted) == 1 and not is_outdated and wanted[0].dialect is None:
+        if len(wanted) == 1 and not is_outdated:
             self._send_together([wanted[0]])
             return
         by_kind: dict[int, list[Request]] = {}
         for request in wanted:
-            if is_outdated or request.dialect is not None:
+            if is_outdated:
                 self.send_alone(request)
             else:
                 by_kind.setdefault(request.kind, []).append(request)
@@ -309,7 +281,7 @@ class RangeWrites(Batcher[Request]):
         client, first = self.client, requests[0]
         assert first.route.range is not None
         node = client.choose_node(first.route.range, first.asked_before)
-        if node == client.peers.me or first.dialect is not None:
+        if node == client.peers.me:
             Message(self, node, requests).send(())
             return
         part: list[Request] = []
@@ -347,43 +319,38 @@ class Message:
     def send(self, items: Sequence[object]) -> None:
         """
         Args:
-            items: the items, encoded if the message is a RANGE_WRITE to another node.
+            items: the items, encoded if the message goes to another node.
         """
         client, first = self._writes.client, self._first
         peers, range_ = client.peers, first.route.range
         assert range_ is not None
         client.staleness.will_ask(range_)
         self._number = peers.begin(first.kind, self, isinstance(first.item, RowRequest))
-        if first.dialect is not None:
-            is_sent = first.dialect.ask(self._node, range_.id, first.item, self._number)
-        elif self._node == peers.me:
+        if self._node == peers.me:
             requests = list(self._left.values())
             jobs = [request.job for request in requests]
             self._writes.serve(range_.id, [request.item for request in requests], jobs, self._on_answer)
             return
-        else:
-            link = peers.links.get(self._node)
-            message = peers.message(Verb.RANGE_WRITE, encode((range_.id, items)), self._number)
-            is_sent = link is not None and link.send(DATA, message)
-            if not is_sent and link is not None and link.is_connected:
+        link = peers.links.get(self._node)
+        message = peers.message(Verb.RANGE_WRITE, encode((range_.id, items)), self._number)
+        if link is not None and link.send(DATA, message):
+            return
+        is_full = link is not None and link.is_connected
+        for request in self._end():
+            if is_full:
                 # Another replica would only name the same leader, after the rows have crossed its link in vain.
-                for request in self._end():
-                    request.asked_before = NodeId(0)
-                    self._retry(request, RETRY_MS, Overloaded(LINK_FULL))
-        if not is_sent:
-            for request in self._end():
+                request.asked_before = NodeId(0)
+                self._retry(request, RETRY_MS, Overloaded(LINK_FULL))
+            else:
                 self._redirect(request, NodeId(0))
 
     def on_reply(self, node: NodeId, flags: int, body: bytes) -> bool:
         if node == self._node:
-            dialect = self._first.dialect
             if flags & FAILED:
                 for request in self._end():
                     self._on_refused(request, body)
             else:
-                self._on_answer(
-                    decode_answer(body) if dialect is None else dialect.answer(self._first.item, body)
-                )
+                self._on_answer(decode_answer(body))
         return not self._left
 
     def on_lost(self, node: NodeId) -> bool:

@@ -1,9 +1,8 @@
 """Asks nodes for the state of their replicas.
 
 COPIES carries a ``u8``, and a ``u32`` for each range of interest; without any, all are. The ``u8`` is ``MEASURED`` if
-sizes are wanted too. With ``OF_LOADS`` the balancer asks only for the busy ranges that the node leads; 0.4.0 takes that
-for 0. The response is a list of ``CopyState``, which may gain fields. A node that doesn't answer in time is reported as
-unknown.
+sizes are wanted too. With ``OF_LOADS`` the balancer asks only for the busy ranges that the node leads. The response is
+a list of ``CopyState``, which may gain fields. A node that doesn't answer in time is reported as unknown.
 """
 
 from __future__ import annotations
@@ -49,7 +48,6 @@ class CopyState(msgspec.Struct, frozen=True, omit_defaults=True):
         is_cold: see ``Loads.is_cold``.
         prepared: see ``Seals.prepared``.
         successors, split_at: see ``load_plan.RangeLoad``.
-        is_local: see ``Affinity.is_local``.
     """
 
     range: int
@@ -67,7 +65,6 @@ class CopyState(msgspec.Struct, frozen=True, omit_defaults=True):
     prepared: int = 0
     successors: tuple[NodeId, ...] = ()
     split_at: Position | None = None
-    is_local: bool = False
 
 
 States = Mapping[NodeId, Sequence[CopyState] | None]

@@ -17,13 +17,13 @@ from ourodb.storage.records.mutation import Mutation, decode_mutations
 
 FORMAT: Final = 1
 BACKDATED: Final = 2
-"""An entry with restored rows, which keep their timestamps. Earlier releases don't look at this byte."""
+"""An entry with restored rows, which keep their timestamps."""
 CLEARING: Final = 3
-"""An entry with clearings among its mutations (``clearing``); from ``RELEASE_4`` on."""
+"""An entry with clearings among its mutations (``clearing``)."""
 CLOSING: Final = 4
 """An entry that closes its timestamp: no later one commits up to it, except for intents that are logged already."""
 LOCKS: Final = 5
-"""An entry without mutations, which has a part of the leader's row locks (``lock_copy``); from ``RELEASE_6`` on."""
+"""An entry without mutations, which has a part of the leader's row locks (``lock_copy``)."""
 
 _HEAD: Final = struct.Struct(">BQQI")
 _STAMP: Final = struct.Struct(">Q")
@@ -47,7 +47,7 @@ class State(NamedTuple):
         stamp: the timestamp of the last change up to the snapshot, or a later one.
         epoch_applied, epoch_fetched: those of ``RangeReplica``, if the range was ever split, or seats write to it.
         forced: the ``Range.forced`` that the log follows.
-        commit_us, spans_keyspaces: the fields of the rows' ``CommitMark``, if they have one; from ``RELEASE_4`` on.
+        commit_us, spans_keyspaces: the fields of the rows' ``CommitMark``, if they have one.
     """
 
     stamp: int

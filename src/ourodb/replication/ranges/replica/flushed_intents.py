@@ -5,7 +5,7 @@ ranges of a node share these keys as they share a table's, and neither a split n
 
 | after the name    | has                                                                                   |
 | ----------------- | ------------------------------------------------------------------------------------- |
-| position          | a *single* intent: locks on one key, and before ``RELEASE_7`` perhaps its new value   |
+| position          | a *single* intent: locks on one key, and perhaps its new value if 0.5.0 wrote it    |
 | 0xFF 1 position   | a block of locks (``intent_blocks``), whose cells are intents without values          |
 | 0xFF 2 position   | a block of values, whose cells are as in a piece of rows                              |
 
@@ -209,21 +209,14 @@ class FlushedIntents:
             return Batch([], parts)
         return Batch(self._singles_at(store, positions), [])
 
-    def skip_resolved(self, store: Store, start: bytes, end: bytes | None, skips_locks: bool) -> None:
+    def skip_resolved(self, store: Store, start: bytes, end: bytes | None) -> None:
         """Find the committed transaction's first unresolved values in the replica's range, so that reads begin there.
 
         If there are none, ``has_values`` is then False, though for many single locks only after further calls.
-
-        Args:
-            skips_locks: every replica deletes the locks by itself. A follower of 0.5.0 doesn't, and waits until the
-                log has resolved each. So during an upgrade the single locks count as values.
         """
         first = Cursor(store, self.values).first_from(start)
         self.values.first = first if first < (end or LAST) else LAST
-        if self.has_singles and not skips_locks:
-            self._first_single = self.first_single_in(store, start, end) or LAST
-            self.has_single_values = self._first_single != LAST
-        elif self.has_single_values:
+        if self.has_single_values:
             self._first_single = self._after_single_locks(store, start, end)
             self.has_single_values = self._first_single != LAST
 

@@ -18,7 +18,6 @@ from itertools import takewhile
 import msgspec
 
 from ourodb.base.ports import DiskRoom, NodeId, Store
-from ourodb.cluster.gossip import features
 from ourodb.cluster.raft.leadership import majority
 from ourodb.cluster.raft.messages import Append, Entry, EntryKind
 from ourodb.errors import StoreReadOnly
@@ -70,9 +69,7 @@ class FullDisks:
         own = self._store.space
         if own >= DiskRoom.LOW:
             return append
-        # A leader of an older release doesn't stop.
-        may_help = own >= DiskRoom.SCARCE or self._peers.supports(features.FULL_DISK_STOPS)
-        if may_help and self._space_of_majority(self._others(voters), voters) is not DiskRoom.AMPLE:
+        if self._space_of_majority(self._others(voters), voters) is not DiskRoom.AMPLE:
             return append
 
         def fits(entry: Entry) -> bool:

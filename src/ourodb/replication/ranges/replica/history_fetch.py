@@ -5,9 +5,8 @@ Once its rows are exactly those of some index it can, as a running replica does.
 copies the old values of one source (``storage.write.past_copies``). The two parts overlap, and agree where they do.
 
 A source purges what only its forgotten moments need. So the history begins no earlier than that of any source, at
-the time of any of its answers. An older release gives none, and the history then begins with the end of the fetch.
-Such a short history would spread with each move, so a fetch that meets one looks for the source with the longest.
-See "Catching up" in docs/internals/ranges.md.
+the time of any of its answers. A short history would spread with each move, so a fetch that meets one looks for the
+source with the longest. See "Catching up" in docs/internals/ranges.md.
 """
 
 from __future__ import annotations
@@ -89,4 +88,4 @@ class HistoryFetch:
             self.give_up()
 
     def _note_start(self, given: SnapshotChunk) -> None:
-        self.since_us = max(self.since_us, NEVER_US if given.past_since_us is None else given.past_since_us)
+        self.since_us = max(self.since_us, given.past_since_us)

@@ -35,8 +35,6 @@ class Purpose(IntEnum):
     """Resolve its intents: commit them, or remove them."""
     GIVE_UP = 3
     """Confirm that it has no lock, and no entry in flight."""
-    HOLD = 4
-    """Report whether it still has the locks."""
     EVALUATE = 6
     """Read its partitions and change them, once no transaction holds them."""
     GRANTED = 7
@@ -200,7 +198,7 @@ class Locks:
         """Whether the transaction comes too late for what it wants."""
         if holder.purpose is Purpose.TAKE:
             return self.is_gone(holder.transaction)
-        return (holder.purpose is Purpose.WRITE or holder.purpose is Purpose.HOLD) and not self.has(holder)
+        return holder.purpose is Purpose.WRITE and not self.has(holder)
 
     def keep(self, transaction: bytes) -> None:
         """Keep a transaction's locks from expiring, since an entry of it is in flight."""

@@ -2,7 +2,7 @@
 
 A piece travels as a mutation of no table, at the position of its first key. It means the same as its *expansion*, a
 mutation for each key. A replica goes by that where a split has cut the piece, and while it fetches its rows
-(``within``). Below ``RELEASE_5`` a leader logs the expansion itself.
+(``within``). The logs of 0.3.0 have the expansions themselves.
 
 Its incarnation says what it is:
 
@@ -10,12 +10,11 @@ Its incarnation says what it is:
 - ``INTENTS``: the suffix is ``u32 table | u32 intent table | transaction (16) | piece``. The record is the intent of
   each key without its changes, or the deletion of these intents.
 - ``FLUSHED``: the suffix is ``the transaction's name | piece``, whose values are single ``flushed_intents``, or null to
-  delete one. The record is a tombstone if a full disk may take it. It has no expansion, and exists from ``RELEASE_6``
-  on.
+  delete one. The record is a tombstone if a full disk may take it. It has no expansion.
 - ``BLOCK``: the suffix is ``the transaction's name | u8 layer | block`` (``intent_blocks``), and puts the block's keys
   into that layer. With the layer ``UNLOCKED`` it removes them from the locks. The record is as for ``FLUSHED``.
 - ``RESOLVED``: the suffix is ``the transaction's name | block``. It writes the block's piece as ``ROWS`` does, and
-  removes these keys from the layer of values. Like ``BLOCK``, it has no expansion, and exists from ``RELEASE_7`` on.
+  removes these keys from the layer of values. Like ``BLOCK``, it has no expansion.
 
 Each piece is packed (``packing``).
 """

@@ -277,12 +277,6 @@ class Changes:
         # The others have had their turn: those before them wait for this transaction, or for what others hold.
         if holder.purpose is Purpose.GIVE_UP:
             return not busy.isdisjoint(positions)
-        if holder.purpose is Purpose.HOLD:
-            return False
-        # A gateway of release 2 locks only the partitions that a batch reads, and then writes to others, too.
-        if holder.purpose is Purpose.WRITE and positions is not holder.positions:
-            if self._waits_for(change, locks.first_held(positions - holder.positions, holder.transaction)):
-                return True
         if holder.is_blind and locks.first_held(positions, holder.transaction):
             return True
         locks.keep(holder.transaction)

@@ -16,7 +16,6 @@ from typing import Protocol
 
 from ourodb.base import limits
 from ourodb.base.ports import DiskRoom, NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.entries import EntryLog
 from ourodb.cluster.raft.driver import Driver
 from ourodb.cluster.raft.effects import Apply, Confirmed, Persist, Restore, Send
@@ -318,8 +317,7 @@ class RangeReplica:
         return bool(self.range.since) or self.has_pieces
 
     def _encoded(self, state: State) -> bytes:
-        mark = self.intents.mark if self._peers.supports(features.COMMIT_MARKS) else None
-        return with_mark(state, mark).encode()
+        return with_mark(state, self.intents.mark).encode()
 
     def applied_after(self, index: int, bytes_max: int, to: NodeId) -> tuple[Entry, ...] | None:
         """Return applied entries after ``index`` for a replica that fetches rows; None: they are gone."""
@@ -423,8 +421,7 @@ class RangeReplica:
     @property
     def carries_locks(self) -> bool:
         """Whether this replica leads, and can pass its row locks on through its log."""
-        is_able = self.has_pieces and self._peers.supports(features.TRAVELLING_LOCKS) and self.leads
-        return is_able and not self.hangs and self.ports.store.space > DiskRoom.NONE
+        return self.has_pieces and self.leads and not self.hangs and self.ports.store.space > DiskRoom.NONE
 
     @property
     def is_transferring(self) -> bool:
@@ -453,8 +450,7 @@ class RangeReplica:
     @property
     def reached_us(self) -> int:
         """The time up to which all changes are applied or have intents. A commit may predate earlier entries."""
-        has_oracle = self.has_pieces and self._peers.supports(features.TIMESTAMP_ORACLE)
-        return min(self.machine.closed_us, self.applied_us) if has_oracle else self.applied_us
+        return min(self.machine.closed_us, self.applied_us) if self.has_pieces else self.applied_us
 
     def has_reached(self, at_us: int) -> bool:
         """Whether the rows as of a moment can be read here: all changes up to it are applied, and history kept."""

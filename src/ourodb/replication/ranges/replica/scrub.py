@@ -25,7 +25,6 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.ports import BULK, MICROS, URGENT, Link, NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.state import UNEQUAL
 from ourodb.cluster.metadata.view import ClusterView
@@ -191,7 +190,7 @@ class Scrub:
             del self.unequal[number]
         if self._due_ms is None:
             self._due_ms = now_ms + self.gap_ms_max
-        if self._is_busy or now_ms < self._due_ms or not self._view().supports(features.SCRUBS):
+        if self._is_busy or now_ms < self._due_ms:
             return
         if self._comparison is not None:
             self._ask(self._comparison)
@@ -250,7 +249,7 @@ class Scrub:
             self._next_table()
             return
         self._is_busy = True
-        is_plain = range_.keyspace == POSTGRES_KEYSPACE and self._peers.supports(features.PIECES)
+        is_plain = range_.keyspace == POSTGRES_KEYSPACE
         run(self._bulk.pace, (cutting_plain if is_plain else cutting)(rows, self._place, range_.end), cut)
 
     def _next_table(self) -> None:

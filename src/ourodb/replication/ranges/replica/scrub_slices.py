@@ -59,7 +59,7 @@ class Slice(msgspec.Struct, array_like=True, frozen=True):
     Attributes:
         start, end: the slice has the partitions in [start, end).
         rows: only these rows of the partition at ``start``, by their clustering keys; None: all.
-        is_plain: they are PostgreSQL's, and need no decoding. Only from ``RELEASE_5`` on.
+        is_plain: they are PostgreSQL's, and need no decoding.
     """
 
     start: bytes

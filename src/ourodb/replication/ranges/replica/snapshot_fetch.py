@@ -103,8 +103,8 @@ def finish(entries: EntryLog, range_: Range, snapshot: Snapshot, emptied_us: int
     """Begin the log at the snapshot whose rows have been fetched, and remove the mark. Not synced.
 
     Args:
-        emptied_us: when a table of the keyspace was last truncated or dropped. An older release doesn't give its
-            rows, so a history that wasn't fetched begins no earlier.
+        emptied_us: when a table of the keyspace was last truncated or dropped. A fetch may end without that
+            table's rows, so a history that wasn't fetched begins no earlier.
         past_since_us: the time from which on the history was fetched.
     Raises:
         StoreError, Overloaded: nothing was written.
@@ -382,7 +382,7 @@ class SnapshotFetch:
         """The source of this answer, unless it lacks history that another replica may have."""
         peers = self._bulk.peers
         kept_since_us = self._past.needed_since_us(self._bulk.ports.clock.wall_us())
-        if given.past_since_us is None or given.past_since_us <= kept_since_us:
+        if given.past_since_us <= kept_since_us:
             return self._asked
         live = [node for node in self._range.nodes if node != peers.me and peers.up.get(node)]
         live.sort(key=lambda node: node != self._leader)

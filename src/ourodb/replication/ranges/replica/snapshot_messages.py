@@ -13,8 +13,8 @@ from ourodb.storage.records.keys import Slice
 from ourodb.storage.write.past import Entry as OldValue
 
 HISTORY: Final = 0xFFFF_FFFB
-"""In place of a table: the old values of [``range_start``, ``end``), from the cursor ``start`` on. An older release
-takes it for a dropped table. A request can't gain a field, since a pipeline compares it with the source's copy.
+"""In place of a table: the old values of [``range_start``, ``end``), from the cursor ``start`` on. A request
+can't gain a field, since a pipeline compares it with the source's copy.
 """
 
 
@@ -54,7 +54,7 @@ class SnapshotChunk(msgspec.Struct, array_like=True):
         snapshot: a Raft snapshot as of ``applied``; only if no rows were requested.
         rows: an encoded chunk.
         leads: the source has confirmed that it leads, as requested.
-        past_since_us: the source knows the history of its rows from then on; None from an older release.
+        past_since_us: the source knows the history of its rows from then on.
         began_ms: when the source's replica started, by its own clock.
         reflected: the rows may have parts of the entries up to this index, as after a restart.
         past, past_cursor: for ``HISTORY``, some old values, and where the next begin if there are more.
@@ -69,7 +69,7 @@ class SnapshotChunk(msgspec.Struct, array_like=True):
     snapshot: Snapshot | None = None
     rows: bytes = b""
     leads: bool = False
-    past_since_us: int | None = None
+    past_since_us: int = 0
     began_ms: int = 0
     reflected: int = 0
     past: Sequence[OldValue] = ()

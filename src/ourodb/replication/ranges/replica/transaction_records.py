@@ -16,7 +16,7 @@ class Intent(msgspec.Struct, array_like=True, gc=False, omit_defaults=True, tag=
     Attributes:
         first: where the transaction's record is, if it has committed.
         changes: encoded mutations of the partition. The last one may put a record in the intent's place.
-        spans_keyspaces: the transaction spans several keyspaces; older releases skip this field.
+        spans_keyspaces: the transaction spans several keyspaces.
     """
 
     first: Place
@@ -26,7 +26,7 @@ class Intent(msgspec.Struct, array_like=True, gc=False, omit_defaults=True, tag=
 
 WRITES: Final = 4
 LARGE: Final = 8
-"""Only 0.3.0 sets and heeds this bit."""
+"""Only intents that 0.3.0 has stored have this bit, which is ignored."""
 
 
 class RowIntent(Intent, tag=0):

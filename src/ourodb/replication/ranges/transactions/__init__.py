@@ -17,7 +17,7 @@ A command over few ranges goes as a *chain*, which has the fewest messages, and 
    gateway, has the other leaders resolve their intents, and deletes the record.
 7. If nothing is to change, no leader writes. Each checks that its lock has lasted and that it still leads.
 
-A wider one goes *in parallel*, once all members have ``RELEASE_4``. That takes four or four and a half round trips:
+A wider one goes *in parallel*. That takes four or four and a half round trips:
 
 1. The gateway (``parallel``) has all leaders lock and read at once. Each answers with a *grant* (``branch``).
 2. The gateway evaluates the command, and sends each leader its changes, with the grant. Within one keyspace, a range

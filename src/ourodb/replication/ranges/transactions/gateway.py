@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from functools import partial
 
 from ourodb.base import limits
-from ourodb.cluster.gossip import features
 from ourodb.errors import Outdated, RequestError, WriteTimeout
 from ourodb.replication.messages import Aborted
 from ourodb.replication.peers import RequestClass
@@ -50,19 +49,14 @@ class Gateway:
     """
 
     def __init__(
-        self,
-        writes: RangeWrites,
-        older: Callable[[Command, Job | None, OnOutcome], object],
-        parallel: Callable[[Command, Job | None, int, OnOutcome], None],
+        self, writes: RangeWrites, parallel: Callable[[Command, Job | None, int, OnOutcome], None]
     ) -> None:
         """
         Args:
-            older: carries out a command that a member's release can't, and evaluates it on this node.
             parallel: ``ParallelTransactions.run``.
         """
         self.counts = Counts()
         self.under_way = 0
-        self._older = older
         self._parallel = parallel
         self._writes = writes
         self._client = writes.client
@@ -75,20 +69,18 @@ class Gateway:
         *,
         is_transaction: bool = False,
         only_reads: bool = False,
-        evaluates_here: bool = False,
     ) -> None:
         """Have the leaders carry out statements whose plans are current.
 
         Args:
             is_transaction: it counts in ``counts``.
             only_reads: another leader may be asked if the first doesn't answer.
-            evaluates_here: a leader may be of a release that can't evaluate it.
         Raises:
             Unavailable, InvalidRequest, Overloaded: nothing was begun.
         """
-        command = job.command(names_reads=evaluates_here or self._writes.dialect is not None)
+        command = job.command()
         if command.partitions:
-            self._send(command, job, level, done, is_transaction, only_reads, evaluates_here)
+            self._send(command, job, level, done, is_transaction, only_reads)
             return
         # All its lists of keys are empty, so no leader has a part in it.
         evaluation = job.evaluate((), (), 0)
@@ -103,7 +95,7 @@ class Gateway:
         def on_outcome(outcome: Outcome | RequestError) -> None:
             done(outcome if isinstance(outcome, RequestError) else None)
 
-        self._send(Command(list(writes), writes=writes), None, level, on_outcome, True, False, False)
+        self._send(Command(list(writes), writes=writes), None, level, on_outcome, True, False)
 
     def _send(
         self,
@@ -113,7 +105,6 @@ class Gateway:
         done: OnOutcome,
         is_transaction: bool,
         only_reads: bool,
-        evaluates_here: bool,
     ) -> None:
         client = self._client
         routes = list(routes_of(self._writes, command.partitions))
@@ -123,9 +114,6 @@ class Gateway:
         self.under_way += is_transaction
         # Compiled, a nested function would form a cycle here.
         on_outcome: OnOutcome = partial(self._on_ended, command, job, routes, began_ms, is_transaction, done)
-        if evaluates_here or self._writes.dialect is not None:
-            self._older(command, job, on_outcome)
-            return
         answer: OnOutcome = on_outcome
         if len(command.partitions) > 1:
             if self._is_wide(routes):
@@ -161,11 +149,11 @@ class Gateway:
         """Whether a chain would take too many round trips. It has fewer messages."""
         peers = self._client.peers
         if len(routes) > limits.CHAIN_RANGES_MAX:
-            return peers.supports(features.PARALLEL_TRANSACTIONS)
+            return True
         if len(routes) <= 2 or peers.round_trips.longest_ms <= limits.CHAIN_ROUND_TRIP_MS_MAX:
             return False
         longest_ms = max([peers.round_trips.of_ms(node) for route in routes for node in route.replicas.nodes])
-        return peers.supports(features.PARALLEL_TRANSACTIONS) and longest_ms > limits.CHAIN_ROUND_TRIP_MS_MAX
+        return longest_ms > limits.CHAIN_ROUND_TRIP_MS_MAX
 
     def _on_chain_ended(
         self,

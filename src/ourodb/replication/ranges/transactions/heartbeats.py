@@ -15,7 +15,6 @@ from typing import Final
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.replication.messages import Aborted
 from ourodb.replication.ranges.client.writes import RangeWrites
 from ourodb.replication.ranges.replica.transaction_records import Place
@@ -44,9 +43,8 @@ class Heartbeats:
 
     def open(self, transaction: bytes, partitions: Sequence[Place], abort: Abort) -> None:
         """List a transaction until ``close``, or until one of its leaders is silent; then ``abort`` is called."""
-        if self._client.peers.supports(features.TRANSACTION_HEARTBEATS):
-            self._open[transaction] = partitions, abort
-            self._alarm.arm()
+        self._open[transaction] = partitions, abort
+        self._alarm.arm()
 
     def close(self, transaction: bytes) -> None:
         self._open.pop(transaction, None)

@@ -48,7 +48,7 @@ class SeatHeartbeat(msgspec.Struct, array_like=True, gc=False, tag=3):
     """Lists a seat's open transactions. All others up to ``last`` have ended.
 
     Attributes:
-        piece_ms: changes whenever a long commit of the seat makes progress. 0.5.0 ignores it.
+        piece_ms: changes whenever a long commit of the seat makes progress.
     """
 
     last: bytes
@@ -65,7 +65,7 @@ class SeatMessage(msgspec.Struct, array_like=True, gc=False, tag=4):
 
 
 class FlushRequest(msgspec.Struct, array_like=True, gc=False, tag=5):
-    """To a gateway: the sender needs the room of this transaction's row locks. Only from RELEASE_7 on."""
+    """To a gateway: the sender needs the room of this transaction's row locks."""
 
     transaction: bytes
 

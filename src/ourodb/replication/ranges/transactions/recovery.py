@@ -129,7 +129,7 @@ class Recovery:
         """Send a ``Resolve`` with this time; for None, a ``Status``."""
         item = Status(transaction, positions) if at_us is None else Resolve(transaction, positions, at_us)
         request = Request(route, item, positions, Consistency.QUORUM, RequestClass.PAXOS, on_reply)
-        request.may_repeat, request.dialect = True, self._writes.dialect if at_us is None else None
+        request.may_repeat = True
         self._writes.add(route, request)
 
     def _forget(self, replica: RangeReplica, position: bytes, transaction: bytes) -> None:
