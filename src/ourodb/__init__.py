@@ -3,7 +3,7 @@
 import sys
 from importlib.util import find_spec
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 NOT_COMPILED = (
     "OuroDB isn't compiled here. A compiled node needs less processor time for a request;"

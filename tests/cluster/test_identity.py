@@ -7,13 +7,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import msgspec
 import pytest
 from tests.sim.talkers import talkers
 from tests.storage.stores import store_of
 
-from ourodb.cluster.identity import KEY, load_identity, mark_clean_stop, renew_counter_incarnation
-from ourodb.storage.engine.families import METADATA, TABLE_USE
+from ourodb.cluster.identity import load_identity, mark_clean_stop, renew_counter_incarnation
+from ourodb.storage.engine.families import METADATA
 from ourodb.storage.engine.memory import MemoryStore
 from ourodb.storage.engine.rocks import RocksStore
 from ourodb.storage.engine.synced import read_synced
@@ -60,20 +59,6 @@ def test_an_incarnation_lasts_from_one_orderly_stop_to_the_next_start_and_never_
     assert third.counter_incarnation == second.counter_incarnation
     # The clock has gone back.
     assert load_identity(store, Draws(), 50).counter_incarnation > third.counter_incarnation
-
-
-def test_marks_of_tables_keep_only_their_flags_once_an_older_release_has_run() -> None:
-    """It has written rows that the marks don't tell of, and a write that doesn't read would replace them."""
-    store, key, mark = MemoryStore(), TABLE_USE + b"\xff" * 4, b"\x01" + bytes(8) + b"\x07"
-    load_identity(store, Draws(), 100)
-    store.apply([(METADATA, key, mark)])
-    load_identity(store, Draws(), 200)
-    assert store.get(METADATA, key) == mark
-    fields = msgspec.msgpack.decode(store.value(METADATA, KEY))
-    known = {name: fields[name] for name in ("host_id", "tokens", "counter_incarnation", "paging_key")}
-    store.apply([(METADATA, KEY, msgspec.msgpack.encode(known))])
-    load_identity(store, Draws(), 300)
-    assert store.get(METADATA, key) == b"\x01"
 
 
 def test_a_power_loss_just_after_a_start_does_not_bring_back_the_clean_stop() -> None:

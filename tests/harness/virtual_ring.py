@@ -14,7 +14,6 @@ from typing import Any, Final, NamedTuple
 import pytest
 
 from ourodb.base.ports import Address, Link, NodeId, Ports
-from ourodb.cluster.gossip.features import PREVIOUS
 from ourodb.cluster.peer.messages import FAILED, HEADER, HEADER_BYTES, REPLY, Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.connection import ServerConnection
@@ -153,7 +152,6 @@ class Ring:
         sync_period_ms: int | None = None,
         tokens: int | None = None,
         holds_upgrade: bool = False,
-        held_level: int = PREVIOUS,
         holds_clock_steps: bool = False,
     ) -> None:
         self.fate: Fate = everything_passes
@@ -173,7 +171,6 @@ class Ring:
             machine.disk.conditions = Conditions(sync_stall_one_in=0, later_one_in=0)
             machine.repair_every_s = 0
             machine.holds_upgrade = holds_upgrade
-            machine.held_level = held_level
             machine.holds_clock_steps = holds_clock_steps
             machine.tokens = tokens or machine.tokens
         self.world.start(machines)

@@ -10,15 +10,18 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.durability.folders import HandScheduler
 from tests.storage.tables import GC_GRACE_S, table
 
 from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.types import type_of_paths
 from ourodb.cql.types import INT, TEXT, MapType, SetType, TupleType, UserType
-from ourodb.node.compat.release_1.key_migration import RestoredKeys
-from ourodb.node.compat.release_1.old_keys import respell
-from ourodb.storage.engine.families import DATA
+from ourodb.errors import StoreReadOnly
+from ourodb.node.migrations.key_migration import RestoredKeys
+from ourodb.node.migrations.old_keys import respell
+from ourodb.storage.engine.families import DATA, METADATA
 from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.engine.rocks import RocksStore
 from ourodb.storage.purge.purge import purge
 from ourodb.storage.read.row import LiveRow
 from ourodb.storage.records.keys import ALL_ROWS, position_end
@@ -141,6 +144,61 @@ def test_what_was_written_before_is_found(
         for _ in (*purge(found, now_s), *purge(expected, now_s)):
             pass
         assert seen(found, altered) == seen(expected, new)
+
+
+ROWS_AND_A_RANGE = [
+    ("row", (1, None, None), (1, None, None)),
+    ("row", (1, None, None), (2, None, None)),
+    ("range", (1, None, None), (2, None, None)),
+    ("element", (2, None, None), (0, None, None)),
+]
+
+
+@pytest.mark.slow
+def test_a_kill_at_any_write_of_the_migration_loses_no_row(tmp_path) -> None:
+    """A range tombstone makes the migration scan, and RocksDB's scans first write what is pending."""
+    old, new = with_fields(1, False), with_fields(3, False)
+    expected = Rows(MemoryStore())
+    take(expected, new, 3, ROWS_AND_A_RANGE, 100)
+    store = RocksStore(tmp_path, HandScheduler())
+    take(Rows(store), old, 1, ROWS_AND_A_RANGE, 100)
+    store.settle()
+    states = []
+
+    def keep_state(error=None):
+        states.append(
+            [(family, *pair) for family in (DATA, METADATA) for pair in store._columns[family].items()]
+        )
+
+    keep_state()
+    store.follow_batches(keep_state)
+    respell(store, new, Rows(store).register(new).use)
+    store.close()
+    assert states[-1] != states[0]
+    for state in states:
+        left = MemoryStore()
+        left.apply(state)
+        rows = Rows(left)
+        respell(left, new, rows.register(new).use)
+        assert seen(rows, new) == seen(expected, new)
+
+
+def test_a_full_disk_leaves_the_old_keys() -> None:
+    old, new, store = with_fields(1, False), with_fields(3, False), MemoryStore()
+    take(Rows(store), old, 1, ROWS_AND_A_RANGE, 100)
+    before, apply = list(store.scan(DATA, b"", b"\xff")), store.apply
+
+    class Full:
+        get, scan, settle = store.get, store.scan, store.settle
+
+        def apply(self, writes):
+            if any(value is not None for _, _, value in writes):
+                raise StoreReadOnly("the disk is full")
+            apply(writes)
+
+    with pytest.raises(StoreReadOnly):
+        respell(Full(), new, Rows(store).register(new).use)
+    assert list(store.scan(DATA, b"", b"\xff")) == before
 
 
 def test_rows_of_a_snapshot_get_the_present_keys() -> None:

@@ -14,7 +14,7 @@ import msgspec
 
 from ourodb.base.ports import Random, Store, value_of
 from ourodb.errors import StoreDamaged
-from ourodb.storage.engine.families import CHANGE_INDEX, METADATA, TABLE_USE
+from ourodb.storage.engine.families import METADATA
 
 KEY = b"node/identity"
 CLEAN_KEY = b"node/clean"
@@ -32,7 +32,6 @@ class Identity:
 
     Attributes:
         counter_incarnation: of this run of the node.
-        had_former_peers: nodes of release 1 may have been members when the node last ran.
         asked: the security that it required of its clients (``cql.auth.demands``) when it last served them. Empty: it
             hasn't served any. None: the release that ran last didn't record it.
         stop_note: what the last run left for this one, if it stopped cleanly.
@@ -40,7 +39,6 @@ class Identity:
 
     host_id: UUID
     counter_incarnation: int
-    had_former_peers: bool
     asked: str | None = None
     stop_note: bytes = b""
 
@@ -51,8 +49,6 @@ class _Stored(msgspec.Struct):
     counter_incarnation: int
     paging_key: bytes
     """This release reads neither it nor ``tokens``; both belong to the format."""
-    has_former_peers: bool = True
-    """Release 1 doesn't write this field."""
     asked: str | None = None
     keeps_marks: bool = False
     """Older releases drop this field when they start. Their writes are in no mark and no index of changes."""
@@ -60,6 +56,8 @@ class _Stored(msgspec.Struct):
 
 def load_identity(store: Store, random: Random, now_s: int) -> Identity:
     """Read the node's identity; at its first start, create and store it.
+
+    The migrations must have run before, since it records that ``keeps_marks``.
 
     Args:
         now_s: seconds since 1970.
@@ -71,27 +69,27 @@ def load_identity(store: Store, random: Random, now_s: int) -> Identity:
     mark = value_of(store, METADATA, CLEAN_KEY)
     if encoded is None:
         host_id = UUID(bytes=random.bytes(16), version=4).bytes
-        stored = _Stored(host_id, _tokens(random), 1, random.bytes(32), has_former_peers=False, asked="")
+        stored = _Stored(host_id, _tokens(random), 1, random.bytes(32), asked="")
     else:
-        try:
-            stored = msgspec.msgpack.decode(encoded, type=_Stored)
-        except msgspec.MsgspecError as error:
-            raise StoreDamaged(
-                f"this node's identity can't be read: {error}; restore the node from a snapshot"
-            ) from error
+        stored = _decode(encoded)
         if mark is None:
             stored.counter_incarnation = _next(stored.counter_incarnation, now_s)
-    if not stored.keeps_marks:
-        marks = store.scan(METADATA, TABLE_USE, TABLE_USE + b"\xff" * 5)
-        notes = list(store.scan(METADATA, CHANGE_INDEX, CHANGE_INDEX + b"\xff" * 5))
-        store.apply([(METADATA, key, value[:1]) for key, value in marks])
-        store.apply([(METADATA, key, b"") for key, _ in notes])
-        stored.keeps_marks = True
+    stored.keeps_marks = True
     store.apply(((METADATA, KEY, msgspec.msgpack.encode(stored)), (METADATA, CLEAN_KEY, None)))
     # A power loss must not bring back the mark of a clean stop, or void marks of tables, once this run has written.
     store.sync_now()
     host, note = UUID(bytes=stored.host_id), (mark or b"")[1:]
-    return Identity(host, stored.counter_incarnation, stored.has_former_peers, stored.asked, note)
+    return Identity(host, stored.counter_incarnation, stored.asked, note)
+
+
+def keeps_marks(store: Store) -> bool:
+    """Whether the release that ran last has kept the tables' marks and the indexes of changes up to date.
+
+    Raises:
+        StoreDamaged: the identity can't be read.
+    """
+    encoded = value_of(store, METADATA, KEY)
+    return encoded is not None and _decode(encoded).keeps_marks
 
 
 def renew_counter_incarnation(store: Store, now_s: int) -> int:
@@ -106,17 +104,6 @@ def renew_counter_incarnation(store: Store, now_s: int) -> int:
     stored.counter_incarnation = _next(stored.counter_incarnation, now_s)
     store.apply(((METADATA, KEY, msgspec.msgpack.encode(stored)),))
     return stored.counter_incarnation
-
-
-def note_former_peers(store: Store, are_there: bool) -> None:
-    """Store for the next run whether nodes of release 1 are members.
-
-    Raises:
-        StoreError: it can't be written.
-    """
-    stored = _present(store)
-    stored.has_former_peers = are_there
-    store.apply(((METADATA, KEY, msgspec.msgpack.encode(stored)),))
 
 
 def note_asked(store: Store, asked: str) -> None:
@@ -170,7 +157,16 @@ def mark_clean_stop(store: Store, note: bytes = b"") -> None:
 def _present(store: Store) -> _Stored:
     encoded = value_of(store, METADATA, KEY)
     assert encoded is not None
-    return msgspec.msgpack.decode(encoded, type=_Stored)
+    return _decode(encoded)
+
+
+def _decode(encoded: bytes) -> _Stored:
+    try:
+        return msgspec.msgpack.decode(encoded, type=_Stored)
+    except msgspec.MsgspecError as error:
+        raise StoreDamaged(
+            f"this node's identity can't be read: {error}; restore the node from a snapshot"
+        ) from error
 
 
 def _next(incarnation: int, now_s: int) -> int:

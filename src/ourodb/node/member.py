@@ -13,15 +13,16 @@ from typing import Any
 
 import structlog
 
+from ourodb import __version__
 from ourodb.base import limits
+from ourodb.base.addresses import format_address
 from ourodb.base.alarm import Alarm
 from ourodb.base.observe.metrics import Tallies
 from ourodb.base.ports import MICROS, URGENT, NodeId
 from ourodb.base.time_slices import Slicer
-from ourodb.cluster.gossip import features
 from ourodb.cluster.gossip.gossip import Gossip, exchange_space
 from ourodb.cluster.gossip.gossip import Output as GossipOutput
-from ourodb.cluster.gossip.state import ASKS, COPYING, HANDS_OVER, HINTS, RESTORED
+from ourodb.cluster.gossip.state import ASKS, COPYING, DRAINED, HANDS_OVER, HINTS, RESTORED
 from ourodb.cluster.identity import renew_counter_incarnation
 from ourodb.cluster.metadata.commands import NodeCopied
 from ourodb.cluster.metadata.peers import Reports
@@ -36,13 +37,9 @@ from ourodb.cql.schema.model import Keyspace
 from ourodb.cql.schema.system import NodeInfo
 from ourodb.cql.wire.connection import ServerConnection
 from ourodb.errors import OuroError
-from ourodb.node.compat.release_1.old_keys import OldKeys
-from ourodb.node.compat.release_1.peers import ANNOUNCED, FormerPeers
-from ourodb.node.compat.release_2.reads import OlderReads
-from ourodb.node.compat.release_2.transactions import OlderTransaction
-from ourodb.node.compat.release_2.writes import OlderWrites
-from ourodb.node.compat.release_4.commit import OlderCommit
 from ourodb.node.interfaces import Foundation, Runtime
+from ourodb.node.migrations import steps
+from ourodb.node.migrations.old_keys import OldKeys
 from ourodb.query.analysis.operations import ListCellIds
 from ourodb.query.coordinator.cas import ConditionalWrites
 from ourodb.query.coordinator.coordinator import Coordinator
@@ -69,7 +66,6 @@ from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.change_server import ChangeServer
 from ourodb.replication.kv.gateway.context import SeatContext
 from ourodb.replication.kv.gateway.seat import Candidate
-from ourodb.replication.kv.replica.load_meters import AffinityMeter, LoadMeter, RequestMeter
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.read_server import SeatReadServer
 from ourodb.replication.kv.replica.timestamp_oracle import OracleHost
@@ -150,8 +146,8 @@ class Member:
         bounds = TombstoneBounds(config.tombstone_warn, config.tombstone_fail, clock.monotonic_ns)
         self.rows = Rows(store, bounds, config.hint_window)
         tables = self.rows.register_all(view.schema)
-        self.old_keys = OldKeys(self.rows, scheduler)
-        self.old_keys.start(is_alone=len(view.members) == 1)
+        steps.migrate(steps.Stage.REGISTERED, steps.Stored(store, self.rows.registered()))
+        self.old_keys = OldKeys(self.rows, scheduler, self._may_get_old_writes)
         self.truncated = Truncated(store, self.rows, clock, view)
         known = {table.incarnation for table in tables} | view.schema.index_incarnations
         known |= {*self.truncated.incarnations, *dict(noted(store))}
@@ -159,9 +155,7 @@ class Member:
         drop_leftovers(store, self.rows, known.union(view.restores.reserved), view.schema.next_incarnation)
         self.slicer = Slicer(clock, scheduler)
         self.change_indexes = ChangeIndexes(self.rows, ports, self.slicer, config)
-        self.change_indexes.start(
-            view.schema, view.supports(features.CHANGE_FEED), is_restored=self.is_restored
-        )
+        self.change_indexes.start(view.schema, is_restored=self.is_restored)
 
     def _build_replication(self, view: ClusterView) -> None:
         config, ports, peers = self.config, self.ports, self.peers
@@ -201,7 +195,7 @@ class Member:
         self.range_store.split_past(self.config.range_mb * limits.MIB)
         client = RangeClient(peers, self.range_store, self.coordinator.fetches, ports.scheduler)
         server = ReadServer(client, self.coordinator.attach(client), self.replica)
-        self.serve(self.range_store, server, OlderReads(server, client))
+        self.serve(self.range_store, server)
 
     def _build_ring(self) -> None:
         config, ports, peers = self.config, self.ports, self.peers
@@ -221,9 +215,7 @@ class Member:
             self._bulk, self.acceptor, self.coordinator, lambda epoch: self.reads.began_before(epoch)
         )
         self._absences = Absences(self._bulk, self._missed.note)
-        self.repairs = Repairs(
-            self._bulk, lambda: self.view, self._missed, self.members_without, config.repair_every
-        )
+        self.repairs = Repairs(self._bulk, lambda: self.view, self._missed, config.repair_every)
         self.shards = Shards(self.rows, clock, self.identity.host_id.bytes, self.identity.counter_incarnation)
         self.counters = Counters(self.shards, self.coordinator.writing, self.rows, self.replica)
         self.batches = Batches(
@@ -249,34 +241,26 @@ class Member:
         )
         store, peers = writes.client.range_store, writes.client.peers
         oracle_host = OracleHost(store, self.ports)
-        meter = partial(_load_meter, store, AffinityMeter(store), RequestMeter(store))
-        self.lock_server = LockServer(
-            participants, notices, oracle_host, random, self.config.postgres_keys, meter
-        )
+        self.lock_server = LockServer(participants, notices, oracle_host, random, self.config.postgres_keys)
         write_server = WriteServer(
             participants, Branches(participants, notices), self.lock_server, self.replica
         )
         parallel = ParallelTransactions(participants, notices)
-        self.transactions = Gateway(writes, partial(OlderTransaction, participants), parallel.run)
+        self.transactions = Gateway(writes, parallel.run)
         seat_reads = SeatReadServer(
-            store, peers, self.rows, self.replica, self.ports, oracle_host, self.lock_server, meter
+            store, peers, self.rows, self.replica, self.ports, oracle_host, self.lock_server
         )
         self.open_transactions = SeatContext(
-            writes.client,
-            seat_reads,
-            self.lock_server,
-            self.ports.clock,
-            self.metadata.submit_member,
-            OlderCommit,
+            writes.client, seat_reads, self.lock_server, self.ports.clock, self.metadata.submit_member
         )
         self.seat = Candidate(self.ports, self.peers, self.metadata, self.open_transactions)
-        self.serve(seat_reads, write_server, notices, OlderWrites(write_server, writes, self.rows))
+        self.serve(seat_reads, write_server, notices)
 
     def _build_statements(self, secret: bytes) -> None:
         config, ports, peers, coordinator = self.config, self.ports, self.peers, self.coordinator
         clock, random = ports.clock, ports.random
         paging_key = hashlib.blake2s(secret, digest_size=32, person=b"paging").digest()
-        seal = PagingSeal(paging_key, lambda: self.view.supports(features.TIMED_PAGING))
+        seal = PagingSeal(paging_key)
         runtime, settings, built = self.runtime, config.settings(), partial(is_built, ports.store)
         virtual = VirtualTables(
             self.view.schema, settings, self.infos, runtime.client_infos, built, runtime.monitoring_rows
@@ -312,11 +296,9 @@ class Member:
             self.infos,
             TransactionStatements(evaluator, self.transactions),
             (self.truncated, Salvage(self._bulk, coordinator)),
-            RoleStatements(self.metadata, logins, self.members_without, are_open=config.auth == "optional"),
+            RoleStatements(self.metadata, logins, are_open=config.auth == "optional"),
             Journal(clock, config.audit, config.slow_ms, self.runtime.audit),
             Tallies(clock.monotonic_ns, config.tables_measured),
-            self.members_without,
-            lambda: self.former_peers.are_there(),
             config.prepared_mb << 20,
         )
         if len(self.view.members) > 1:
@@ -353,16 +335,15 @@ class Member:
             round_ms=config.gossip_ms,
             round_trips=peers.round_trips,
         )
-        gossip.update(**ANNOUNCED)
         self.range_store.safe_point.states = gossip.states
         self.upgrade = Upgrade(view, gossip, store, holds=config.upgrade == "hold")
         gossip.update(**{ASKS: demands(config)})
-        self.former_peers: FormerPeers = FormerPeers(store, gossip, self.identity.had_former_peers)
         self.reports = Reports(
             applied_epoch=lambda node: gossip.state_of(node).epoch,
             hints=lambda node: self.hints.total if node == peers.me else gossip.state_of(node).number(HINTS),
             hands_over=lambda node: bool(gossip.state_of(node).text(HANDS_OVER)),
-            all_know=lambda level: not self.members_without(level),
+            all_know=self.upgrade.all_know,
+            older_runs=lambda: bool(self.foundation.peer_admission.too_old),
             refusal=self._refusal_of,
         )
 
@@ -376,6 +357,7 @@ class Member:
     def start(self, view: ClusterView) -> None:
         """Connect to the other members, and start the replicas of ranges."""
         self.repairs.start(is_restored=self.is_restored)
+        self.old_keys.start(is_alone=len(view.members) == 1)
         self.metadata.heal_after(self.config.heal_after)
         self.loaded.view_changed(view)
         self._follow_members(view)
@@ -455,7 +437,7 @@ class Member:
         self.truncated.follow(view)
         self.loaded.view_changed(view)
         self.processor.view_changed(view, events)
-        self.change_indexes.follow(view.schema, view.supports(features.CHANGE_FEED))
+        self.change_indexes.follow(view.schema)
         if members_changed:
             self._follow_members(view)
         self._follow_moves(view)
@@ -489,7 +471,6 @@ class Member:
         if before and not self.foundation.address_change.is_told:
             # Another member has taken over the address that the log had for this one.
             self.ports.scheduler.soon(self.foundation.address_change.tell)
-        self.former_peers.keep()
         if len(view.members) > 1:
             self._rounds.arm()
 
@@ -560,6 +541,8 @@ class Member:
         self.replica.epoch_applied(peers.epoch)
         gossip.update(epoch=peers.epoch, hints=self.hints.total, load_bytes=self.runtime.load_bytes())
         gossip.update(**self.request_rate.measure())
+        if self._is_drained():
+            gossip.update(**{DRAINED: 1})
         if self.stream_receiver.progress.move or gossip.states[peers.me].text(COPYING):
             gossip.update(**{COPYING: self.stream_receiver.progress.text()})
         if self.cleanup.hands_over != bool(gossip.states[peers.me].text(HANDS_OVER)):
@@ -574,8 +557,6 @@ class Member:
         self.repairs.talk(gossip)
         self.metadata.talk(gossip, peers.me, peers.up)
         self.range_store.scrub.talk(gossip)
-        self.old_keys.follow(self.former_peers.are_gone())
-        self.former_peers.keep()
         self.gossiped(gossip.tick(peers.now_ms(), self.ports.clock.wall_us()))
         self.coordinator.reachability_changed()
         self.hints.deliver()
@@ -622,9 +603,31 @@ class Member:
 
     # What parts ask of the whole
 
-    def members_without(self, level: int) -> list[str]:
-        """See ``Upgrade.members_without``."""
-        return self.upgrade.members_without(level)
+    def reason_to_wait(self) -> str:
+        """Return why this node can't serve clients yet, and what the operator can do; empty if it can."""
+        view = self.view
+        if view.is_migrated:
+            return ""
+        if too_old := self.foundation.peer_admission.too_old:
+            named = ", ".join(f"node {node} ({format_address(*view.members[node].peer)})" for node in too_old)
+            return (
+                f"waits for the nodes of an earlier release: stop {named}, then start them with {__version__}"
+            )
+        voters = ", ".join(map(str, view.voters))
+        return (
+            f"waits until a majority of the metadata log's voters (nodes {voters}) runs {__version__}: start them, or"
+            " if they are lost for good, run ouro metadata recover"
+        )
+
+    def _is_drained(self) -> bool:
+        return not self.hints.total and not self.batches.waiting
+
+    def _may_get_old_writes(self) -> bool:
+        """Whether a member may have hints or logged batches of an earlier run. One that hasn't been heard may."""
+        others = [self.gossip.state_of(node) for node in self.view.members if node != self.peers.me]
+        return not self._is_drained() or any(
+            not state.number(DRAINED) or state.number(HINTS) for state in others
+        )
 
     def infos(self) -> tuple[NodeInfo, list[NodeInfo]]:
         """See ``infos_of``."""
@@ -636,7 +639,7 @@ class Member:
         return refusal(lacked) if lacked else ""
 
     def others_ask(self) -> dict[NodeId, str]:
-        """Return the security settings of the other live members; empty for a member of an older version."""
+        """Return the security settings of the other live members; empty where this node hasn't heard them."""
         return self.gossip.texts_of_others(ASKS)
 
     def _holds(self, keyspace: str, position: bytes) -> bool:
@@ -648,8 +651,3 @@ class Member:
         self.processor.index_builds.resume(self.view.schema)
         self.rows.readings.age()
         self.change_indexes.tick(is_clock_checked=self.foundation.time.is_checked)
-
-
-def _load_meter(store: RangeStore, for_one: AffinityMeter, for_many: RequestMeter) -> LoadMeter:
-    """Choose for each request, since ``ouro servers`` changes the mode while a node's leaders run."""
-    return for_many if store.view.all_serve else for_one

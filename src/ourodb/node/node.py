@@ -26,9 +26,9 @@ import msgspec
 import structlog
 from msgspec import structs
 
-from ourodb.base.ports import DATA, MICROS, URGENT, Address, Link, NodeId, Ports
+from ourodb.base.ports import DATA, MICROS, URGENT, Address, Link, NodeId, Ports, value_of
 from ourodb.cluster.gossip.common_time import CommonTime
-from ourodb.cluster.gossip.features import NEWEST, PREVIOUS
+from ourodb.cluster.gossip.features import NEWEST, OLDEST
 from ourodb.cluster.gossip.skew import Skews
 from ourodb.cluster.identity import (
     Removed,
@@ -49,6 +49,7 @@ from ourodb.cql.schema.changes import SchemaChangeEvent
 from ourodb.errors import ConfigurationProblem, HandedOver, NodeRemoved, OuroError, Overloaded
 from ourodb.node.interfaces import Runtime
 from ourodb.node.member import Member
+from ourodb.node.migrations.steps import Stage, Stored, check_hold, migrate
 from ourodb.replication.address_book import AddressBook, ChangeOfAddress, Search
 from ourodb.replication.detours import Detours
 from ourodb.replication.messages import encode_failure
@@ -59,6 +60,7 @@ from ourodb.replication.ranges.placement.slow_nodes import PROBE, SlowNodes
 from ourodb.replication.ranges.replica.log_retention import LogBudget
 from ourodb.replication.ring.former_member import HANDED_OVER, FormerMember, farewell, removal_of
 from ourodb.replication.timestamps import Timestamps
+from ourodb.storage.engine.families import FORMAT_KEY, METADATA
 
 log = structlog.get_logger()
 
@@ -94,18 +96,20 @@ class Node:
         secret: bytes,
         *,
         is_restored: bool = False,
-        held_level: int = PREVIOUS,
     ) -> None:
-        """Load the node's identity from the store; nothing is sent yet.
+        """Migrate the store, and load the node's identity from it; nothing is sent yet.
 
         Args:
             peer, native: the addresses for other nodes and for clients.
             secret: the cluster's secret, which also signs paging states.
             is_restored: the store comes from a snapshot, so the node may have forgotten votes.
-            held_level: the feature level of a cluster that this node founds while it holds the upgrade.
         Raises:
             StoreError: the store is damaged; the message is for the operator.
+            ConfigurationProblem: the store needs a migration, and the upgrade is held.
         """
+        if config.upgrade == "hold":
+            check_hold(value_of(ports.store, METADATA, FORMAT_KEY))
+        migrate(Stage.OPENED, Stored(ports.store))
         self.config = config
         own_clock, self.time = ports.clock, CommonTime(ports.clock, ports.asleep_us)
         self.ports = ports = replace(ports, clock=self.time)
@@ -113,7 +117,6 @@ class Node:
         self.native = native
         self._secret = secret
         self._runtime = runtime
-        self._held_level = held_level
         self.is_restored = is_restored
         self.member: Member | None = None
         self.former: FormerMember | None = None
@@ -196,7 +199,7 @@ class Node:
 
     def _found(self, me: NewMember) -> ClusterView:
         self.has_founded = True
-        me = structs.replace(me, knows=self._held_level if self.config.upgrade == "hold" else NEWEST)
+        me = structs.replace(me, knows=OLDEST if self.config.upgrade == "hold" else NEWEST)
         cluster_id = UUID(bytes=self.ports.random.bytes(16), version=4)
         return self.metadata.found(self.config.cluster_name, me, cluster_id)
 
@@ -369,6 +372,8 @@ class Node:
             refused: no process listens at the address.
         """
         node = self.addresses.nodes.get(address)
+        if node is not None and refused:
+            self.peer_admission.on_stopped(node)
         if node is None or (self.member is not None and self.detours.on_lost(node)):
             return
         self.peers.lost(node)

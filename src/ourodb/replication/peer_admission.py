@@ -2,7 +2,7 @@
 
 A member may restart at another address than the metadata log has, even at another member's. A machine that lost its
 disk appears as a stranger at a member's address. The node that answers at an address owns it, but a member that is up
-at one address is refused at a second. After a finished upgrade, older releases are refused.
+at one address is refused at a second. A release below ``features.OLDEST``, or below the cluster's level, is refused.
 """
 
 from __future__ import annotations
@@ -11,11 +11,17 @@ from collections.abc import Callable
 from typing import Final
 from uuid import UUID
 
+import structlog
+
+from ourodb import __version__
+from ourodb.base.addresses import format_address
 from ourodb.base.ports import Address, NodeId
 from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.replication.address_book import AddressBook
 from ourodb.replication.peers import Peers
+
+log = structlog.get_logger()
 
 REMOVED: Final = "this node was removed from the cluster"
 """The start of the reason that peers give a removed node."""
@@ -23,21 +29,23 @@ REMOVED: Final = "this node was removed from the cluster"
 UP_ELSEWHERE: Final = "the node with this host id is up at"
 """The reason for refusing a member at a second address; its first address follows."""
 
-ADDRESS_TAKEN: Final = "{} is the address of member {}, which {}"
-"""The reason for refusing a stranger. Version 0.1 uses it for dead members too: "which has another host id"."""
+ADDRESS_TAKEN: Final = "{} is the address of member {}, which is up"
+"""The reason for refusing a stranger."""
 
 TOO_OLD: Final = (
-    "this version of OuroDB is too old for the cluster, whose upgrade is finished and can't be taken back; start the"
-    " version that the other nodes have"
+    "the node at {} runs an earlier release of OuroDB, which can't share a cluster with "
+    + __version__
+    + ": stop all"
+    " nodes of that release, and then start them with " + __version__
 )
+"""The reason for refusing a peer's release. Both ends log it."""
+
+TOO_OLD_MS: Final = 10_000
+"""How long a refused member is taken to be running. Both ends dial again several times within it."""
 
 
 class PeerAdmission:
-    """One node's check of the peers that it connects with.
-
-    Attributes:
-        too_old: the members that were refused for their release when they last connected.
-    """
+    """One node's check of the peers that it connects with."""
 
     def __init__(
         self,
@@ -54,13 +62,26 @@ class PeerAdmission:
             reachability_changed: called when a member turns up at a new address.
             convict: called with a member whose process has ended.
         """
-        self.too_old: dict[NodeId, None] = {}
+        self._too_old_ms: dict[NodeId, int] = {}
+        """When each member was last refused for its release."""
         self._here = here
         self._view = view
         self._peers = peers
         self._places = places
         self._reachability_changed = reachability_changed
         self._convict = convict
+
+    @property
+    def too_old(self) -> list[NodeId]:
+        """The members that seem to be running a release that this node refuses."""
+        since_ms, members = self._peers.now_ms() - TOO_OLD_MS, self._view().members
+        return sorted(
+            node for node, at_ms in self._too_old_ms.items() if at_ms > since_ms and node in members
+        )
+
+    def on_stopped(self, node: NodeId) -> None:
+        """Note that no process listens at a member's address."""
+        self._too_old_ms.pop(node, None)
 
     def admit(
         self, host_id: UUID, address: Address, called: Address | None, level: int, *, is_member: bool
@@ -77,13 +98,12 @@ class PeerAdmission:
         if host_id in view.removed:
             return f"{REMOVED}; to have it back, empty its data folder, and let it join afresh"
         member = view.member_of_host(host_id)
-        is_too_old = view.supports(features.LEVEL_IN_HANDSHAKE) and level < view.feature_level
+        if level < max(view.feature_level, features.OLDEST):
+            if member is not None:
+                self._note_too_old(member.id, address)
+            return TOO_OLD.format(format_address(*address))
         if member is not None:
-            self.too_old.pop(member.id, None)
-            if is_too_old:
-                self.too_old[member.id] = None
-        if is_too_old:
-            return TOO_OLD
+            self._too_old_ms.pop(member.id, None)
         if member is None:
             reason = self._admit_stranger(address, is_there=called == address)
         elif member.id != self._peers.me and is_member:
@@ -101,6 +121,13 @@ class PeerAdmission:
                     return f"member {member.id} is connected at {address[0]}:{address[1]} already"
         return reason
 
+    def _note_too_old(self, node: NodeId, address: Address) -> None:
+        if node not in self.too_old:
+            log.warning(
+                "stop this node: it runs an earlier release", node=node, address=format_address(*address)
+            )
+        self._too_old_ms[node] = self._peers.now_ms()
+
     def _admit_member(self, node: NodeId, address: Address, *, is_there: bool) -> str | None:
         """Check a member, which may have restarted at an address that the log doesn't have yet.
 
@@ -117,7 +144,7 @@ class PeerAdmission:
         if address == self._here:
             there = self._peers.me
         if there is not None and not is_there and self._is_connected(there):
-            return ADDRESS_TAKEN.format(f"{address[0]}:{address[1]}", there, "is up")
+            return ADDRESS_TAKEN.format(f"{address[0]}:{address[1]}", there)
         self._places.meet(node, address)
         self._reachability_changed()
         return None
@@ -131,7 +158,7 @@ class PeerAdmission:
             if is_there:
                 # So the member isn't there: its process has ended without notice.
                 self._convict(there)
-            return ADDRESS_TAKEN.format(f"{address[0]}:{address[1]}", there, "is up")
+            return ADDRESS_TAKEN.format(f"{address[0]}:{address[1]}", there)
         # Don't attribute the stranger's messages to the member.
         del self._places.nodes[address]
         return None

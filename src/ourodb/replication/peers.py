@@ -167,7 +167,6 @@ class Peers:
         verb: the verb of that reply.
         witness: of the traced request that is running now, if any.
         gathers_ms: how long writes and reads wait to share a message to their leader; 0: to the end of the loop pass.
-        feature_level: that of this node's view; ask ``supports``.
     """
 
     def __init__(self, ports: Ports, timestamps: Timestamps) -> None:
@@ -191,7 +190,6 @@ class Peers:
         self.verb = 0
         self.witness: Witness | None = None
         self.gathers_ms = 0
-        self.feature_level = 0
         self._clock = ports.clock
         self._scheduler = ports.scheduler
         self._tables: tuple[dict[int, Operation], ...] = tuple({} for _ in range(STEP))
@@ -205,10 +203,6 @@ class Peers:
         """The epoch of the last log entry that changed the view; a new leader's first entry doesn't."""
         self._behind: dict[int, Callable[[], None]] = {}
         self._behind_count = 0
-
-    def supports(self, ability: int) -> bool:
-        """As ``ClusterView.supports``."""
-        return self.feature_level >= ability
 
     @property
     def in_flight(self) -> int:

@@ -1,7 +1,8 @@
 """A node's process: gives ``node.Node`` real sockets, RocksDB and clocks, and serves the admin API.
 
 The daemon binds its ports first, so that a port in use is reported before anything else happens. It then opens the
-store, and the node recovers, founds a cluster or joins one. Once the node is a member, the daemon accepts clients.
+store, and the node recovers, founds a cluster or joins one. Once the node is a member, and its cluster is migrated
+(``node.migrations``), the daemon accepts clients.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import asdict, replace
+from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 from uuid import UUID
 
@@ -21,6 +23,7 @@ import structlog
 from ourodb import __version__
 from ourodb.backup.merge.receiver import MergeReceiver
 from ourodb.backup.snapshot import RESTORED
+from ourodb.backup.stores import ReadOnlyStore, files_in
 from ourodb.base import limits
 from ourodb.base.addresses import format_address
 from ourodb.base.contact import Contact, publish
@@ -36,8 +39,9 @@ from ourodb.config import Config, expanded
 from ourodb.cql.auth.demands import demands
 from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.virtual import ClientInfo, Row
-from ourodb.errors import OuroError, YetToHandOver
+from ourodb.errors import OuroError, StoreError, YetToHandOver
 from ourodb.node.member import Member
+from ourodb.node.migrations.steps import check_hold
 from ourodb.node.node import Node
 from ourodb.postgres.activity import Activity
 from ourodb.postgres.client_warnings import ClientWarnings
@@ -85,6 +89,7 @@ from ourodb.server.net.sockets import bind
 from ourodb.server.net.tls import tls_of
 from ourodb.server.net.worker_process import WorkerProcess
 from ourodb.server.net.worker_thread import WorkerThread
+from ourodb.storage.engine.families import DATA, FORMAT_KEY, METADATA, NAMES
 from ourodb.storage.engine.inventory import Ascending
 from ourodb.storage.engine.reserve import reserve_bytes
 from ourodb.storage.engine.rocks import RocksStore
@@ -97,6 +102,9 @@ log = structlog.get_logger()
 
 HEAR_OF_OTHERS_S = 1.0
 """How long a starting node waits to hear from members that may be down."""
+
+MIGRATION_S = 5.0
+"""How long a node waits for its cluster's migration before it says why, and answers on the admin port."""
 
 HAND_OVER_S = 0.05
 """How long a stopping node waits for another one to take over as leader of the metadata log."""
@@ -161,6 +169,8 @@ class Daemon:
             self._installation = Installation(
                 config, self.tls, lambda: bind(config.listen, config.postgres, "--postgres").close()
             )
+        if config.upgrade == "hold":
+            check_hold(_stored_format(config.data_path))
         self.store = RocksStore(
             config.data_path,
             self.scheduler,
@@ -189,6 +199,7 @@ class Daemon:
         """Stop the parts that are built on the member."""
         self._contact: IO[bytes] | None = None
         self._watching: asyncio.Future[None] | None = None
+        self._answering: asyncio.Task[None] | None = None
         # Results of the previous run, which no client can fetch any more.
         shutil.rmtree(config.data_path / JOINS, ignore_errors=True)
 
@@ -258,7 +269,8 @@ class Daemon:
         await self._wait_for(lambda: all(node.peers.up.get(id) for id in node.view.members), HEAR_OF_OTHERS_S)
         await acceptance.settled()
         if not self.ended.done():
-            await wait_until_allowed(self.member, self._trust)
+            await wait_until_allowed(self.member)
+        await self._await_migration()
         if self.ended.done():
             # A node that was removed while it was down, or that the others refuse, must not serve clients.
             self.ended.result()
@@ -268,6 +280,26 @@ class Daemon:
         await self.clients.start()
         readiness.start()
         self.transport.on_caller_lost = self._on_caller_lost
+
+    async def _await_migration(self) -> None:
+        """Wait until the metadata log has this release's level.
+
+        That may take an operator, who needs the admin API to see why, or to recover from a lost majority.
+        """
+        member, told = self.member, ""
+        quiet_until_s = self.loop.time() + MIGRATION_S
+        while not self.ended.done() and (reason := member.reason_to_wait()):
+            if reason != told and (self.node.peer_admission.too_old or self.loop.time() >= quiet_until_s):
+                told = reason
+                log.warning("no clients are served yet", reason=f"this node {reason}")
+                self.start_admin()
+            await asyncio.sleep(POLL_S)
+
+    def start_admin(self) -> asyncio.Task[None]:
+        """Begin to answer on the admin port; later calls return the same task, which ends once the port answers."""
+        if self._answering is None:
+            self._answering = self.admin.start(self.routes, self.gate)
+        return self._answering
 
     def start_postgres(self) -> None:
         """Stand for the seat. An error in the supervisor ends the node, which may else hold a seat without a server."""
@@ -335,7 +367,7 @@ class Daemon:
         self.tables = Tables(node, lambda: [*self.store.files(), self.store.in_memory()])
         self.gate = Gate(node, self._secret, self.admin_port, asks_all=self.config.auth == "password")
         self._monitoring = Monitoring(node, self.store)
-        self.restoring = MergeReceiver(node, node.members_without)
+        self.restoring = MergeReceiver(node)
         self.calls = Calls(node.peers)
         node.serve(self.calls)
         self._client_warnings = ClientWarnings(
@@ -591,9 +623,12 @@ class Daemon:
             and "postgres" in report
         ):
             report["postgres"]["connections"] = len(socket.connections)
+        waits = self.member.reason_to_wait()
         return {
             **report,
+            "waits": waits,
             "warnings": [
+                *([f"node {self.node.peers.me} serves no clients: it {waits}"] if waits else []),
                 *report["warnings"],
                 *(text for item in self._warnings.attention() for text in item["texts"]),
                 *readiness.lag_reports.warnings(),
@@ -624,3 +659,20 @@ class Daemon:
 
     def _note_leaving(self) -> None:
         self._is_leaving = True
+
+
+def _stored_format(path: Path) -> bytes | None:
+    """Read a store's format without changing a file, as opening the store would.
+
+    Returns None if there is no store, or if it can't be read without a recovery. ``Node`` checks the hold again.
+    """
+    with (
+        suppress(OSError, StoreError),
+        ReadOnlyStore(
+            {name: file for name, file in files_in(path).items() if file.is_file()},
+            f"the store in {path}",
+            families=(NAMES[DATA], NAMES[METADATA]),
+        ) as store,
+    ):
+        return dict(store.scan(METADATA, FORMAT_KEY, FORMAT_KEY + b"\x00")).get(FORMAT_KEY)
+    return None

@@ -103,7 +103,7 @@ async def _serve(config: Config) -> int:
             daemon.start_postgres()
         else:
             daemon.offer_gateway()
-        daemon.admin.start(daemon.routes, daemon.gate).add_done_callback(lambda _: daemon.heap.trim())
+        daemon.start_admin().add_done_callback(lambda _: daemon.heap.trim())
         await asyncio.wait((waiting, daemon.ended), return_when=asyncio.FIRST_COMPLETED)
         if daemon.ended.done():
             daemon.ended.result()

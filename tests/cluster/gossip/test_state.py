@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import compress, pairwise, product
+from itertools import pairwise
 
 import msgspec
 import pytest
@@ -13,14 +13,11 @@ from ourodb.base.limits import GOSSIP_FIELDS_MAX, GOSSIP_STATE_BYTES_MAX, GOSSIP
 from ourodb.cluster.gossip import state as declared
 from ourodb.cluster.gossip.state import (
     HINTS,
-    LEFT_OUT_FROM,
     LOAD_BYTES,
-    SET_AT_START,
     Delta,
     NodeState,
     OversizedState,
 )
-from ourodb.node.compat.release_1.peers import ANNOUNCED
 
 NAMES = ("epoch", "load_bytes", "words", "of_a_later_version")
 CHANGES = st.lists(
@@ -146,23 +143,12 @@ def test_a_full_state_has_room_for_the_last_word() -> None:
     assert own.is_stopping
 
 
-@pytest.mark.parametrize("is_set", list(product((False, True), repeat=len(SET_AT_START))))
-def test_all_declared_fields_fit_after_any_start(is_set: tuple[bool, ...]) -> None:
-    """A new field must take the place of another. Else a node's last one raises, perhaps that of its full disk."""
+def test_all_declared_fields_fit() -> None:
+    """Else a node's last field raises, perhaps that of its full disk."""
     names = {value for name, value in vars(declared).items() if name.isupper() and isinstance(value, str)}
-    wanted = [
-        *compress(SET_AT_START, is_set),
-        *ANNOUNCED,
-        *sorted(names - {*SET_AT_START, declared.CHANGE_LOG}),
-    ]
     own = NodeState.of_new_process(1)
-    for name in wanted:
-        own.change({name: 1})
-    released_fields_max = 32
-    assert len(own.fields) == min(len(wanted), released_fields_max)
-    # No node of a release before 0.6.0 gets this one.
-    assert own.change({declared.CHANGE_LOG: 1})
-    assert {*wanted} - own.fields.keys() <= LEFT_OUT_FROM.keys()
+    own.change(dict.fromkeys(names, 1))
+    assert own.fields.keys() == names
 
 
 def test_values_of_another_type_than_expected_do_no_harm() -> None:

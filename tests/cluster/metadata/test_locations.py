@@ -46,7 +46,6 @@ from ourodb.cql.syntax.parser import parse
 from ourodb.cql.types import native_type
 from ourodb.errors import InvalidRequest, RequestError
 from ourodb.query.analysis.ddl_keyspaces import alter_keyspace, create_keyspace
-from ourodb.query.session.changes import level_of
 from ourodb.server.admin.ranges import bounds_of
 
 RING = "CREATE KEYSPACE app WITH replication = {'class': 'NetworkTopologyStrategy', 'eu': 2, 'us': 1}"
@@ -204,10 +203,9 @@ def test_spans_do_not_reach_a_namesake_with_other_keys() -> None:
     assert "created anew" in refused(after(grown(view, schema_change(DropKeyspace("app"))), HASHED), late)
 
 
-def test_the_options_wait_for_the_upgrade() -> None:
+def test_an_old_log_refuses_the_options_below_their_level() -> None:
     view = after(cluster(knows=RELEASE_3), ORDERED)
     change = change_of(view, f"{ALTER} {PINS}")
-    assert level_of(change)[0] == RELEASE_4
     assert "upgrade" in refused(view, schema_change(change))
     assert layout(after(grown(view, AllKnow(RELEASE_4)), f"{ALTER} {PINS}")) == PINNED
 

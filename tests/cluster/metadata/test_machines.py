@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from ourodb.cluster.gossip.features import RELEASE_6
 from ourodb.cluster.metadata.commands import PlaceRanges
 from ourodb.cluster.metadata.healing import plan
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
@@ -43,7 +42,6 @@ class Cluster:
         cores: Sequence[int],
         keyspaces: Sequence[str] = (RING, LED),
         *,
-        is_held: bool = False,
         racks: str = "",
     ) -> None:
         self.world = world = World(1)
@@ -54,7 +52,7 @@ class Cluster:
             host.grow(world, cores[number - 1])
             self.hosts.append(host)
         for process in world.machines:
-            process.holds_upgrade, process.held_level, process.may_be_refused = is_held, RELEASE_6, True
+            process.may_be_refused = True
         world.start(world.machines)
         self.client = CqlClient(world, world.machines[:1], moves=False)
         self.keyspaces, self.crowding = keyspaces, []
@@ -169,31 +167,6 @@ def test_one_move_replaces_a_machine(before: int, after: int, address: str, opti
     (operation,) = cluster.view.operations
     assert operation.is_done
     assert sorted(operation.missing) == sorted(gone)
-
-
-@pytest.mark.parametrize(
-    ("keyspaces", "name", "cores"), [((LED,), "new", 2), ((LED,), "new", 1), ((RING, LED), "db3", 3)]
-)
-def test_a_machine_is_replaced_while_the_upgrade_is_held(
-    keyspaces: Sequence[str], name: str, cores: int
-) -> None:
-    cluster = Cluster([2, 1, 2], keyspaces, is_held=True)
-    gone = cluster.switch_off(cluster.hosts[2])
-    cluster.start(name, "10.1.0.9", cores, replace=gone[0])
-    cluster.ends_without(gone)
-    assert cluster.view.feature_level == RELEASE_6
-    assert cluster.hosts_of_members() == ["db1", "db1", "db2", *[name] * cores]
-    assert all(one.is_done for one in cluster.view.operations)
-
-
-def test_a_held_upgrade_refuses_the_name_with_which_the_ring_would_wait_for_ever(refusals: list[str]) -> None:
-    cluster = Cluster([1, 1, 2], [RING], is_held=True)
-    cluster.switch_off(cluster.hosts[2])
-    members = cluster.view.members
-    cluster.start("new", "10.1.0.3", 2, take_back="on")
-    cluster.until(lambda: bool(refusals))
-    assert "--host-id db3 --cores 2" in refusals[0]
-    assert cluster.view.members == members
 
 
 def test_rows_that_only_a_sibling_had_are_given_up_only_by_force(refusals: list[str]) -> None:

@@ -24,7 +24,7 @@ from tests.cluster.metadata.changes import (
 
 from ourodb.base.ports import NodeId
 from ourodb.base.time_slices import finish
-from ourodb.cluster.gossip.features import RELEASE_1, RELEASE_2, RELEASE_3
+from ourodb.cluster.gossip.features import RELEASE_1, RELEASE_2, RELEASE_7, RELEASE_8
 from ourodb.cluster.metadata.commands import (
     AddMember,
     AdvanceMove,
@@ -40,8 +40,6 @@ from ourodb.cluster.metadata.commands import (
     RemoveMember,
     SplitRange,
 )
-from ourodb.cluster.metadata.healing import plan
-from ourodb.cluster.metadata.peers import NO_REPORTS
 from ourodb.cluster.metadata.range_placement import RangePlacer
 from ourodb.cluster.metadata.ranges import undecided_ranges
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
@@ -143,35 +141,19 @@ def test_what_older_members_cannot_carry_out_waits_for_the_last_of_them() -> Non
     assert NodeId(3) in view.members
 
 
-@pytest.mark.parametrize("common", [RELEASE_1, RELEASE_2, RELEASE_3])
-def test_the_leader_records_the_level_that_all_members_have(common: int) -> None:
-    """Ranges have to move in a ring of releases 2 and 3, too, that once had a member of release 1."""
-
-    def decide(command: AllKnow, done: Callable[[object], None], *, spreads: bool) -> None:
-        consensus.view = grown(consensus.view, command)
-        done(None)
-
-    log = SimpleNamespace(applied=5, last_index=6)
-    consensus = SimpleNamespace(
-        is_leader=True, is_live=lambda node: True, view=ring_of(3), log=log, wall_us=1
-    )
-    reports = NO_REPORTS._replace(all_know=lambda level: level <= common)
-    placing = RangePlacer(consensus, SimpleNamespace(submit_command=decide), lambda: reports, AT_ONCE)
-    placing.tick(0)
-    assert consensus.view.feature_level == RELEASE_1, "the last entry may admit an older node"
-    log.applied = 6
-    placing.tick(0)
-    assert consensus.view.feature_level == common
+def test_no_node_lowers_the_level_of_a_migrated_log() -> None:
+    view = grown(ring_of(2), AllKnow(RELEASE_8))
+    assert "too old" in refused(view, AddMember(newcomer(3, knows=RELEASE_7)))
+    assert grown(view, AddMember(newcomer(3, knows=RELEASE_8))).feature_level == RELEASE_8
 
 
-def test_a_range_whose_copies_are_down_cannot_move_and_says_so() -> None:
+def test_a_range_whose_copies_are_down_cannot_move() -> None:
     view = ring_that_knows(4, 2)
     first, second = view.ranges[1].nodes
     goer = first if view.voters != (first,) else second
     live = [node for node in view.members if node not in (first, second)]
     assert view.ranges[1] in undecided_ranges(view, [goer], live)
     assert undecided_ranges(view, [goer], list(view.members)) == []
-    assert "too few copies" in plan(view, [goer], [goer]).obstacles[goer]
 
 
 def test_a_range_is_split_in_two_with_the_same_nodes() -> None:
@@ -205,7 +187,7 @@ def test_a_node_gets_its_copies_though_others_were_just_on_their_way_to_another_
 
     log = SimpleNamespace(applied=5, last_index=5)
     consensus = SimpleNamespace(is_leader=True, is_live=lambda node: True, view=view, log=log)
-    placing = RangePlacer(consensus, SimpleNamespace(submit_command=decide), lambda: NO_REPORTS, AT_ONCE)
+    placing = RangePlacer(consensus, SimpleNamespace(submit_command=decide), AT_ONCE)
     for number in (4, 5, 6):
         consensus.view = grown(consensus.view, AddMember(newcomer(number, knows=RELEASE_2)))
         placing.tick(0)

@@ -23,7 +23,7 @@ from tests.cluster.metadata.changes import (
 )
 
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3
+from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import (
     AddMember,
     AdvanceMove,
@@ -169,13 +169,6 @@ def test_a_member_that_has_just_died_is_waited_for_and_one_that_lives_is_not_rep
     assert "node 3, which is up" in str(turned_away.judge(SEEDS[0], refused("is up"), TIMEOUT_S))
 
 
-def test_a_seed_that_knows_no_return_leaves_it_to_the_others() -> None:
-    """Version 0.1 gives the address of a dead member to nobody."""
-    turned_away = TurnedAway(SEEDS)
-    assert turned_away.judge(SEEDS[0], refused("has another host id"), 0.0) is None
-    assert "older version" in str(turned_away.judge(SEEDS[1], refused("has another host id"), 0.0))
-
-
 def test_rows_that_nobody_else_has_are_given_up_on_purpose_alone() -> None:
     """The disk may only not be mounted."""
 
@@ -194,5 +187,3 @@ def test_rows_that_nobody_else_has_are_given_up_on_purpose_alone() -> None:
     assert loss(one, afresh(9, 1), others_are_up) == "", "it takes nobody's place"
     assert loss(one, afresh(3, 1), lambda node: True) == ""
     assert loss(one, newcomer(3), others_are_up) == "", "it asks once more, and is a member"
-    older = loss(one, afresh(3, 1, knows=RELEASE_2), others_are_up)
-    assert older.endswith("the version of OuroDB that the others run")

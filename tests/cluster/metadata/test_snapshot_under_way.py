@@ -11,6 +11,8 @@ from ourodb.cluster.metadata.shards import border_of
 def test_it_gives_the_snapshot_that_it_is_adopting():
     ring = Seated(4)
     ring.move(key(1), 0, 1, 2)
+    # A node that is paused while it writes its log adopts no snapshot.
+    ring.run_for(1)
     ring.world.machines[3].process.is_paused = True
     split = SplitRange(ring.range_of(key(1)).id, border_of(key(5)))
     ring.soon(0, lambda: ring.node(0).metadata.submit_member(split, lambda outcome: None))

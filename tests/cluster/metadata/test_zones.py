@@ -13,9 +13,8 @@ from tests.harness.seated import Seated, key
 from tests.harness.virtual_ring import Doorkeeper
 
 from ourodb.base.time_slices import Slicer
-from ourodb.cluster.gossip.features import NEWEST, RELEASE_5
+from ourodb.cluster.gossip.features import NEWEST
 from ourodb.cluster.metadata import commands
-from ourodb.cluster.metadata.peers import NO_REPORTS
 from ourodb.cluster.metadata.range_placement import RangePlacer
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.changes import DropKeyspace
@@ -26,10 +25,10 @@ from ourodb.storage.records.pieces import position_of
 RANGES = 12
 
 
-def cluster_in(racks: str, *, level: int = NEWEST, cores: int = 1) -> ClusterView:
+def cluster_in(racks: str, *, cores: int = 1) -> ClusterView:
     """A machine joins each of these racks in turn, and the ranges move after each of its cores."""
     first, *others = (
-        structs.replace(newcomer(machine * cores + core + 1, rack=rack, knows=level), host=f"h{machine}")
+        structs.replace(newcomer(machine * cores + core + 1, rack=rack, knows=NEWEST), host=f"h{machine}")
         for machine, rack in enumerate(racks)
         for core in range(cores)
     )
@@ -49,10 +48,9 @@ class Leader:
 
     def __init__(self, view: ClusterView) -> None:
         self.view, self.is_leader, self.is_live = view, True, lambda node: True
-        self.log = SimpleNamespace(applied=0, last_index=0)
         self.passes: list = []
         slicer = Slicer(SimpleNamespace(monotonic_ns=lambda: 0), SimpleNamespace(soon=self.passes.append))
-        self.placer = RangePlacer(self, self, lambda: NO_REPORTS, slicer)
+        self.placer = RangePlacer(self, self, slicer)
 
     def submit_command(self, command, done, *, spreads) -> None:
         self.view = grown(self.view, command)
@@ -84,13 +82,15 @@ def test_machines_join_in_any_order_and_one_goes(machines: int) -> None:
             assert not any(gone.id in one.nodes for one in after.ranges.values())
 
 
-def test_an_older_cluster_warns_until_its_upgrade_spreads_the_ranges() -> None:
-    leader = Leader(cluster_in("aaabbc", level=RELEASE_5))
-    warnings, remedy = warnings_of_zones(leader.settle())
-    assert "rack a of dc1 holds the majority" in warnings[0]
-    assert "ouro upgrade" in remedy
-    assert racks_of(leader.settle(commands.AllKnow(NEWEST))) == {"abc"}
-    assert warnings_of_zones(leader.view)[0] == []
+def test_ranges_that_an_earlier_release_has_left_in_one_rack_spread() -> None:
+    view = cluster_in("aaabbc")
+    for number in view.ranges:
+        view = grown(view, commands.PlaceRanges(((number, (1, 2, 3)),)))
+        view = grown(view, commands.RangePlaced(number, (1, 2, 3), view.ranges[number].generation))
+    assert "rack a of dc1 holds the majority" in warnings_of_zones(view)[0][0]
+    spread = Leader(view).settle()
+    assert racks_of(spread) == {"abc"}
+    assert warnings_of_zones(spread)[0] == []
 
 
 def test_a_range_that_has_followed_its_crowded_neighbour_for_a_merge_spreads_again() -> None:

@@ -13,6 +13,7 @@ from random import Random as Draws
 from uuid import UUID
 
 from ourodb.base.ports import URGENT, Address, Link, NodeId, Ports, Write, without_names
+from ourodb.cluster.gossip.features import NEWEST
 from ourodb.cluster.gossip.round_trips import RoundTrips
 from ourodb.cluster.metadata.commands import NewMember
 from ourodb.cluster.metadata.join import JoinAttempt
@@ -141,7 +142,14 @@ class WorldNode:
         self.address: Address = (f"10.0.0.{number}", 7000)
         self.host_id = UUID(int=1000 + number)
         self.member = NewMember(
-            self.host_id, self.address, (f"10.0.0.{number}", 9042), data_center, rack, host, token_count=4
+            self.host_id,
+            self.address,
+            (f"10.0.0.{number}", 9042),
+            data_center,
+            rack,
+            host,
+            token_count=4,
+            knows=NEWEST,
         )
         self.disk = Disk(world)
         self.metadata: Metadata | None = None

@@ -6,15 +6,14 @@ them wrong, partly for good. Two rules guard against that.
 **One clock is wrong.** A node whose clock is more than CLOCK_SKEW_WARNING_MS from the members' median uses the median.
 It keeps that as an offset from its monotonic clock, so the fallback works from the moment its wall clock is stepped.
 Two nodes that differ both use the earlier time, so nothing expires too soon. The processes of a machine share its
-clock, so from RELEASE_7 on they share one vote, which is their own median.
+clock, so they share one vote, which is their own median.
 
 **Most clocks step**, as after a bad answer of their time server. The median then steps too. So the nodes also tell each
 other the time that they keep. If the median has left all of these, the node *holds*: it goes on by its monotonic clock,
 until the clocks come back or the metadata log says to follow them (``replication.ranges.clock_watch``).
 
 A node that starts has no time of its own to keep, and is *settled* by the first member that has one. If all start
-together, they have to believe their clocks. Older releases follow every step, and would overrule the writes of a node
-that didn't, so nodes hold only from RELEASE_7 on.
+together, they have to believe their clocks.
 """
 
 from __future__ import annotations

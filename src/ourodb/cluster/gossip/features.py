@@ -1,14 +1,11 @@
-"""Feature levels: what the members' releases can do, during a rolling upgrade.
+"""Feature levels: which release's log entries, messages and formats a cluster uses.
 
-Each release has one level, which its nodes announce by gossip. A node uses a release's log entries, messages and
-formats only once all members have that level. A member that it hasn't heard since its own start may have any level.
-When all members have a level, the metadata leader records it in the view (``AllKnow``), and from then on gossip isn't
-needed. From RELEASE_4 on the cluster then refuses older nodes. Below it, an older node may join a cluster that uses
-nothing it lacks; the view's level then drops to RELEASE_1. To hold the level: ``cluster.metadata.upgrade``.
+Each release has one level, which its nodes name in the handshake and announce by gossip. The metadata log records the
+cluster's level (``AllKnow``), and from then on the cluster refuses the nodes below it. A release that shares a cluster
+with an earlier one uses what it adds only once ``ClusterView.feature_level`` is its own.
 
-Other modules ask for an ability by its name, and only this one knows the level that brings it:
-``view.supports(features.FLUSHED_INTENTS)``, or ``peers.supports(...)`` where no view is at hand.
-``Upgrade.members_without(features.BACKUPS)`` also consults gossip, and names the members that lack the ability.
+``cluster.metadata.levels`` records a level, and ``cluster.metadata.upgrade`` holds it back. The levels below ``OLDEST``
+occur only in stored logs, whose rules are in ``cluster.metadata.rule_levels``.
 """
 
 from __future__ import annotations
@@ -16,11 +13,11 @@ from __future__ import annotations
 from typing import Final
 
 RELEASE_1: Final = 0
-"""Commit 438a012: keyspaces on the ring. Its nodes announce no level."""
+"""Commit 438a012, 0.1.0: keyspaces on the ring. Its nodes announce no level."""
 RELEASE_2: Final = 12
 """Commit b5f00b0: keyspaces with leaders, transactions, history, roles, indexes, views and functions."""
 RELEASE_3: Final = 13
-"""Commit c15e8f42: backups, restores, the change feed, and the history of schemas."""
+"""Commit c15e8f42, 0.2.0: backups, restores, the change feed, and the history of schemas."""
 RELEASE_4: Final = 14
 """Commit d9f7fa16, 0.3.0: PostgreSQL, merges of ranges, and their placement by data centres."""
 RELEASE_5: Final = 15
@@ -28,14 +25,15 @@ RELEASE_5: Final = 15
 RELEASE_6: Final = 16
 """Commit 2c83e5a2, 0.5.0: large transactions, spread tables, more kinds of index, and locks that travel."""
 RELEASE_7: Final = 17
-"""This release, 0.6.0; docs/internals/formats.md lists what it adds."""
-NEWEST: Final = RELEASE_7
-LEVELS: Final = (NEWEST, RELEASE_6, RELEASE_5, RELEASE_4, RELEASE_3, RELEASE_2)
-"""The levels that ``AllKnow`` can record, the newest first."""
-PREVIOUS: Final = RELEASE_6
-"""The level of a cluster whose founder holds the upgrade."""
-OLDEST_HELD: Final = RELEASE_3
-"""The oldest release to which a held upgrade can return."""
+"""Commit d14c319eb, 0.6.0: the change log, standby clusters, steps of the clocks, and moves of whole machines."""
+RELEASE_8: Final = 18
+"""This release, 0.7.0: all nodes serve PostgreSQL."""
+
+NEWEST: Final = RELEASE_8
+"""The level of this release."""
+OLDEST: Final = RELEASE_8
+"""The lowest level that this release runs at: of its peers, of a cluster that it serves, and of a held upgrade."""
+PREVIOUS: Final = RELEASE_7
 FIRST_ROLE: Final = 6
 """The view's level after a change of roles that precedes ``AllKnow``. Release 2 applies the log so, and therefore
 every release that shares a log with it has to. At this level ranges move, but nothing else of RELEASE_2 is on.

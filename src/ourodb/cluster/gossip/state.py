@@ -34,6 +34,8 @@ EPOCH: Final = "epoch"
 LOAD_BYTES: Final = "load_bytes"
 HINTS: Final = "hints"
 """The size of its store, and how many hints it holds for other nodes."""
+DRAINED: Final = "drained"
+"""1 once it has been without hints and logged batches in this run: it has passed on what earlier runs left."""
 STOPPING: Final = "stopping"
 REQUESTS: Final = "requests_per_s"
 ANSWER: Final = "answer_us"
@@ -62,11 +64,11 @@ MISSED: Final = "missed"
 COMPARED: Final = "compared_s"
 """The time up to which all its data has been compared with the other replicas; 0: some of it never was."""
 FEATURE_LEVEL: Final = "knows"
-"""Its feature level (``cluster.gossip.features``); release 1 doesn't send it."""
+"""Its feature level (``cluster.gossip.features``)."""
 HELD_LEVEL: Final = "holds"
 """Its release's level, if it holds the upgrade and announces a lower one."""
 ASKS: Final = "asks"
-"""The security that it requires of its clients (``cql.auth.demands``); sent from RELEASE_3 on."""
+"""The security that it requires of its clients (``cql.auth.demands``)."""
 RESTORED: Final = "restored"
 """Not empty: the node started from a snapshot, and no other node had a newer metadata log."""
 FROM_SNAPSHOT: Final = "from_snapshot"
@@ -90,13 +92,7 @@ POSTGRES_OPTIONS: Final = "postgres_options"
 SAFE_POINT: Final = "safe_point"
 """The second before which its PostgreSQL reads nothing, and the session that holds it back (``snapshot_holder``)."""
 CHANGE_LOG: Final = "change_log"
-"""Its archiver's timeline, position and error (``backup.log.state``). It is sent only once all nodes have RELEASE_7,
-and those accept it beside ``GOSSIP_FIELDS_MAX`` others."""
-SET_AT_START: Final = (HELD_LEVEL, RESTORED, FROM_SNAPSHOT)
-"""Rare fields, which a process has from its start or never."""
-LEFT_OUT_FROM: Final = {BYTES_LEFT: 2, COMPILED: 3}
-"""Fields for display that a node doesn't send if it has so many of ``SET_AT_START``. There are more names than released
-nodes accept in one state, and a field can't be removed, so this keeps room for all the others."""
+"""Its archiver's timeline, position and error (``backup.log.state``)."""
 APPROXIMATE: Final = (LOAD_BYTES, HINTS)
 """Fields for display, whose small changes aren't worth sending to a thousand nodes."""
 APPROXIMATE_PARTS: Final = 64
@@ -108,7 +104,7 @@ FieldValue = (
     Annotated[int, msgspec.Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
     | Annotated[str, msgspec.Meta(max_length=GOSSIP_TEXT_LENGTH_MAX)]
 )
-Fields = Annotated[dict[Name, tuple[Number, FieldValue]], msgspec.Meta(max_length=GOSSIP_FIELDS_MAX + 1)]
+Fields = Annotated[dict[Name, tuple[Number, FieldValue]], msgspec.Meta(max_length=GOSSIP_FIELDS_MAX)]
 
 
 class OversizedState(OuroError):
@@ -207,7 +203,7 @@ class NodeState:
             return False
         version = self.version + 1
         fields = self.fields | {name: (version, value) for name, value in news.items()}
-        if len(fields) - (CHANGE_LOG in fields) > GOSSIP_FIELDS_MAX:
+        if len(fields) > GOSSIP_FIELDS_MAX:
             raise OversizedState(f"gossip doesn't carry more than {GOSSIP_FIELDS_MAX} fields")
         try:
             msgspec.convert(fields, Fields)
@@ -254,8 +250,7 @@ class NodeState:
 
     def _is_news(self, name: str, value: Value) -> bool:
         if name not in self.fields:
-            rare_count = sum(rare in self.fields for rare in SET_AT_START)
-            return name not in LEFT_OUT_FROM or rare_count < LEFT_OUT_FROM[name]
+            return True
         known = self.fields[name][1]
         if name in APPROXIMATE and isinstance(known, int) and isinstance(value, int):
             return abs(value - known) * APPROXIMATE_PARTS > abs(known)

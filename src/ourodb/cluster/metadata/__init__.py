@@ -22,6 +22,8 @@ move can spare. An operator can cancel a move until it has switched.
     commands, evolution, view, snapshot   what an entry says, and the view that it leads to
     member_rules, move_rules              parts of ``evolution``: members come and go; wishes become moves
     ranges, operations, refusals          parts of ``evolution``: the range map, the history of moves, errors
+    rule_levels                           the feature level from which each rule of ``evolution`` is in force
+    levels, upgrade                       the leader records a feature level; a node announces or holds its own
     entries, consensus                    the log on disk; running Raft and applying committed entries
     submissions                           a change's way from any node to the leader, and to every live member
     catch_up, inquiries                   pulling missed entries; asking the voters whether there are any

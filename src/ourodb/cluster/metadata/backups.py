@@ -8,7 +8,7 @@ the same target. Its voters skip terms (``amnesia``), so the first entry of its 
 any run can begin.
 
 Times are the submitters' wall clocks, in microseconds since 1970. Snapshots of the view store these classes as they
-are, so the names of their fields never change. All of it exists only from RELEASE_3 on.
+are, so the names of their fields never change.
 """
 
 from __future__ import annotations
@@ -82,8 +82,8 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
         term: of the log's last entry; 0 within the entry that sets it.
         last_us: when its last successful run began; 0: none has succeeded.
         failed, failures: the last of its runs that have failed since, and their number.
-        recipients: the public keys to encrypt to. Only from RELEASE_5 on.
-        log: with ``--continuous``. Only from RELEASE_7 on.
+        recipients: the public keys to encrypt to.
+        log: with ``--continuous``.
     """
 
     target: str

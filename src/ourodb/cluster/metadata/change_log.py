@@ -1,4 +1,4 @@
-"""How the timelines of the change log begin and end (``backup.log``). All of it exists only from RELEASE_7 on.
+"""How the timelines of the change log begin and end (``backup.log``).
 
 A restore or a forced range changes keys without a trace that the change scan could find, so the log must not go on
 after them. If they had to end the timeline themselves, some path would forget to. So a timeline's name is a digest of

@@ -64,7 +64,7 @@ class AddMember(_Command, frozen=True, tag="add_member"):
 
 
 class ReplaceMachine(_Command, frozen=True, tag="replace_machine"):
-    """Adds the processes of a new machine, which replace those of a dead one in one move. Only from RELEASE_7 on.
+    """Adds the processes of a new machine, which replace those of a dead one in one move.
 
     Attributes:
         gone: the dead members; there may be more or fewer of them.
@@ -131,8 +131,8 @@ class BeginMove(_Command, frozen=True, tag="begin_move"):
 
     Attributes:
         at_ms: the proposer's wall clock, since 1970, for the history. The same in the other commands.
-        keyspace: start the postponed wish of this keyspace instead. Only from RELEASE_3 on.
-        down: members that have been down for long, and that the move should do without. Only from RELEASE_7 on.
+        keyspace: start the postponed wish of this keyspace instead.
+        down: members that have been down for long, and that the move should do without.
     """
 
     at_ms: int = 0
@@ -173,7 +173,7 @@ class AbortMove(_Command, frozen=True, tag="abort_move"):
 
     Attributes:
         blamed: the member that is down; the other joining or replacing nodes try again. 0: none tries again.
-        again: the members that were to leave or be removed try again, too. Only from RELEASE_7 on.
+        again: the members that were to leave or be removed try again, too.
     """
 
     move: int
@@ -184,7 +184,7 @@ class AbortMove(_Command, frozen=True, tag="abort_move"):
 
 
 class CancelMove(_Command, frozen=True, tag="cancel_move"):
-    """An operator takes back what these members were to do, whether it is queued or running. Only from RELEASE_7 on."""
+    """An operator takes back what these members were to do, whether it is queued or running."""
 
     nodes: tuple[int, ...]
     at_ms: int = 0
@@ -213,7 +213,7 @@ class PlaceRanges(_Command, frozen=True, tag="place_ranges"):
 
     Attributes:
         ranges: (range id, nodes); the first node is the preferred leader.
-        generation: skips a range that is moving, or has another generation; 0: none. Only from RELEASE_6 on.
+        generation: skips a range that is moving, or has another generation; 0: none.
     """
 
     ranges: tuple[tuple[int, tuple[int, ...]], ...]
@@ -233,7 +233,7 @@ class RangePlaced(_Command, frozen=True, tag="range_placed"):
 
 
 class ForceRanges(_Command, frozen=True, tag="force_ranges"):
-    """Ranges that lost their majority go on with one replica each. Only from RELEASE_3 on.
+    """Ranges that lost their majority go on with one replica each.
 
     Attributes:
         ranges: (range id, generation before this command, node).
@@ -264,14 +264,14 @@ class Shard(msgspec.Struct, array_like=True, frozen=True):
 
 
 class PlaceShards(_Command, frozen=True, tag="place_shards"):
-    """Removes the spans between some keys of PostgreSQL, and then adds others. Only from RELEASE_5 on."""
+    """Removes the spans between some keys of PostgreSQL, and then adds others."""
 
     cleared: tuple[tuple[bytes, bytes], ...]
     shards: tuple[Shard, ...] = ()
 
 
 class BeginMerge(_Command, frozen=True, tag="begin_merge"):
-    """Seals a range, which is to merge into its left neighbour. Only from RELEASE_4 on, as the next two.
+    """Seals a range, which is to merge into its left neighbour.
 
     Attributes:
         checked: the epoch as of which the submitter has checked the two ranges.
@@ -313,7 +313,7 @@ class AllKnow(_Command, frozen=True, tag="all_know"):
 
 
 class BeginBackup(_Command, frozen=True, tag="begin_backup"):
-    """Begins a run of a backup; see ``backups.Run``. Only from RELEASE_3 on, as the next two."""
+    """Begins a run of a backup; see ``backups.Run``."""
 
     target: str
     at_us: int
@@ -336,8 +336,8 @@ class ScheduleBackups(_Command, frozen=True, tag="schedule_backups"):
     """Sets the schedule (``backups.Schedule``); without an interval it removes it.
 
     Attributes:
-        recipients: only from RELEASE_5 on.
-        is_continuous: only from RELEASE_7 on.
+        recipients: the public keys to encrypt to.
+        is_continuous: the schedule keeps a change log.
     """
 
     target: str = ""
@@ -351,7 +351,7 @@ class ScheduleBackups(_Command, frozen=True, tag="schedule_backups"):
 
 
 class BeginTimeline(_Command, frozen=True, tag="begin_timeline"):
-    """Begins a timeline of the change log after the timestamp ``since_us``. Only from RELEASE_7 on."""
+    """Begins a timeline of the change log after the timestamp ``since_us``."""
 
     timeline: str
     since_us: int
@@ -359,7 +359,7 @@ class BeginTimeline(_Command, frozen=True, tag="begin_timeline"):
 
 
 class LogArchived(_Command, frozen=True, tag="log_archived"):
-    """Notes that the target has a timeline's segments up to a timestamp. Only from RELEASE_7 on.
+    """Notes that the target has a timeline's segments up to a timestamp.
 
     Attributes:
         gap_us, at_us: the end of a stretch of these segments that has vanished, and when that was found.
@@ -372,7 +372,7 @@ class LogArchived(_Command, frozen=True, tag="log_archived"):
 
 
 class EndTimeline(_Command, frozen=True, tag="end_timeline"):
-    """Ends a timeline that the archiver can't continue. Only from RELEASE_7 on."""
+    """Ends a timeline that the archiver can't continue."""
 
     timeline: str
     reason: str
@@ -380,7 +380,7 @@ class EndTimeline(_Command, frozen=True, tag="end_timeline"):
 
 
 class BeginPromotion(_Command, frozen=True, tag="begin_promotion"):
-    """Begins to promote a standby cluster (``promotion_rules``). Only from RELEASE_7 on, as the next two."""
+    """Begins to promote a standby cluster (``promotion_rules``)."""
 
     promotion: Promotion
 
@@ -401,7 +401,7 @@ class Fence(_Command, frozen=True, tag="fence"):
 
 
 class StepClock(_Command, frozen=True, tag="step_clock"):
-    """Records a step of the clocks, which the nodes then follow. Only from RELEASE_7 on.
+    """Records a step of the clocks, which the nodes then follow.
 
     Attributes:
         after: the count of steps that the sender knew. With another count, the command has no effect.
@@ -412,11 +412,11 @@ class StepClock(_Command, frozen=True, tag="step_clock"):
 
 
 class BeginRestore(_Command, frozen=True, tag="begin_restore"):
-    """Begins a restore; see ``restores.Restore``. Only from RELEASE_3 on, as the next three.
+    """Begins a restore; see ``restores.Restore``.
 
     Attributes:
         creations: the encoded schema changes that create its missing keyspaces, empty, or bring PostgreSQL's spans.
-        seat: if it restores PostgreSQL's keyspace, a number that no seat in its rows exceeds. Only from RELEASE_4 on.
+        seat: if it restores PostgreSQL's keyspace, a number that no seat in its rows exceeds.
     """
 
     target: str
@@ -458,12 +458,12 @@ class RestoreSeen(_Command, frozen=True, tag="restore_seen"):
 
 
 class TakeSeat(_Command, frozen=True, tag="take_seat"):
-    """Gives a node the seat (``seat_state.Seat``). Only from RELEASE_4 on, as the next one.
+    """Gives a node the seat (``seat_state.Seat``).
 
     Attributes:
         after: the number of the seat that it succeeds.
         server: as ``Seat`` has it. Only while all serve.
-        all_serve: if this is the cluster's first seat, all nodes serve from the start. Only from RELEASE_6 on.
+        all_serve: if this is the cluster's first seat, all nodes serve from the start.
     """
 
     node: int
@@ -479,7 +479,7 @@ class LeaveSeat(_Command, frozen=True, tag="leave_seat"):
 
 
 class ChooseServers(_Command, frozen=True, tag="choose_servers"):
-    """Lets all nodes have seats, or only one. A change ends all seats. Only from RELEASE_5 on."""
+    """Lets all nodes have seats, or only one. A change ends all seats."""
 
     all_serve: bool
 
@@ -490,7 +490,7 @@ class ChangeSchema(_Command, frozen=True, tag="change_schema"):
     Attributes:
         change: encoded (``cql.schema.changes.encode_change``).
         creator: the role that gets all rights to the new object; empty: none.
-        at_us: the submitter's time, for the schema's history; 0: it is of an older release.
+        at_us: the submitter's time, for the schema's history; 0: an entry of a release without one.
     """
 
     change: bytes

@@ -260,8 +260,14 @@ class Consensus:
         raft = self._driver.raft = self._raft or self._new_machine()
         self._driver.feed(raft.step(self.now_ms, sender, message))
 
-    def propose(self, payload: bytes) -> bool:
-        """Append a command, if this node leads and has room for it; ``Observer.on_applied`` tells what became of it."""
+    def propose(self, payload: bytes, *, is_level: bool = False) -> bool:
+        """Append a command, if this node leads and has room for it; ``Observer.on_applied`` tells what became of it.
+
+        Args:
+            is_level: it raises the feature level. A log that isn't migrated takes no other command (``levels``).
+        """
+        if not (is_level or self.view.is_migrated):
+            return False
         if self._raft is None or self._is_stopped or self._driver.is_clogged:
             return False
         index, output = self._raft.propose(self.now_ms, payload)

@@ -5,15 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
-from ourodb.cluster.metadata.commands import AbortMove, CancelMove, Command, Leave, RemoveMember
+from ourodb.cluster.metadata.commands import CancelMove, Command, Leave, RemoveMember
 from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.healing import awaited, lost_with
 from ourodb.cluster.metadata.move_rules import pending_for
-from ourodb.cluster.metadata.operations import CANCELLED
 from ourodb.cluster.metadata.ranges import (
     TOO_FEW_DECIDE,
-    holds_ranges,
     lingering,
     too_few_machines,
     undecided_ranges,
@@ -63,14 +60,13 @@ def departures(
     return commands
 
 
-def cancellations(view: ClusterView, nodes: Sequence[NodeId], wall_ms: int) -> list[Command]:
-    """The commands that take back these members' joining, replacement or departure.
+def cancellation(view: ClusterView, nodes: Sequence[NodeId], wall_ms: int) -> Command:
+    """The command that takes back these members' joining, replacement or departure.
 
     Raises:
         InvalidRequest: there is nothing to cancel, or it is too late.
     """
-    pending, move = pending_for(view, nodes), view.move
-    if not pending:
+    if not pending_for(view, nodes):
         who = (
             f"node {nodes[0]} isn't"
             if len(nodes) == 1
@@ -79,22 +75,9 @@ def cancellations(view: ClusterView, nodes: Sequence[NodeId], wall_ms: int) -> l
         raise InvalidRequest(
             f"{who} joining, leaving or being replaced; ouro operations shows what is under way"
         )
-    commands: list[Command] = []
-    if view.supports(features.CANCELLED_MOVES):
-        commands.append(CancelMove(tuple(nodes), wall_ms))
-    else:
-        if move is not None and any(wish.node in move.tokens for wish in pending):
-            commands.append(AbortMove(move.id, CANCELLED, wall_ms))
-        for member in (view.members[wish.node] for wish in pending if wish in view.wishes):
-            if member.tokens or holds_ranges(view, member.id):
-                raise InvalidRequest(
-                    f"node {member.id} waits for its turn, and until the upgrade is finished only a move that has"
-                    " begun can be cancelled; try again when ouro operations shows it"
-                )
-            commands.append(RemoveMember(member.host_id))
-    for command in commands:
-        view, _ = carry_out(view, command)
-    return commands
+    command = CancelMove(tuple(nodes), wall_ms)
+    carry_out(view, command)
+    return command
 
 
 def replacements_in_the_way(
@@ -119,8 +102,6 @@ def _check_ranges_survive(
         return
     going = next(node for node in nodes if node in undecided[0].nodes)
     why = f"node {going} can't go: {TOO_FEW_DECIDE.format(undecided[0].keyspace)}; start those that are down"
-    if not view.supports(features.FORCED_RANGES):
-        raise InvalidRequest(f"{why}, or drop the keyspace")
     down = {node for one in undecided for node in one.holders if node not in live}
     if not down <= {*nodes}:
         named = " ".join(map(str, sorted({*down, *nodes} if is_dead else down)))

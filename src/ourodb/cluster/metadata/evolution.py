@@ -23,7 +23,6 @@ from types import MappingProxyType
 from typing import Any
 
 from ourodb.base import limits
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata import (
     backups,
     change_log,
@@ -32,6 +31,7 @@ from ourodb.cluster.metadata import (
     move_rules,
     promotion_rules,
     restore_rules,
+    rule_levels,
     seat_rules,
     shards,
 )
@@ -188,7 +188,7 @@ def carry_out(view: ClusterView, command: Command) -> tuple[ClusterView, tuple[S
         after = recorded(view, after, getattr(command, "at_us", 0))
     if view.restores.run is not None and after.restores.run is None:
         after = restore_rules.with_real_grants(after)
-    if after.ranges is not view.ranges and after.supports(features.LINGERING_MEMBERS):
+    if after.ranges is not view.ranges and after.supports(rule_levels.LINGERING_MEMBERS):
         for node in lingering(after):
             if not holds_ranges(after, node):
                 after = member_rules.without_member(after, after.members[node])
@@ -203,7 +203,7 @@ def check_change(view: ClusterView, change: Change) -> tuple[ClusterView, tuple[
     if (
         isinstance(change, AlterKeyspace)
         and change.replication is not None
-        and view.supports(features.POSTPONED_REPLICATION)
+        and view.supports(rule_levels.POSTPONED_REPLICATION)
     ):
         view = _asked_anew(view, schema.keyspaces.get(change.keyspace))
     if schema is view.schema:
@@ -311,7 +311,7 @@ def _change_access(view: ClusterView, command: ChangeAccess) -> _Step:
     access = apply_access(view.access, command.change)
     if access is view.access:
         return view, ()
-    view = replace(view, access=access, feature_level=max(view.feature_level, features.FIRST_ROLE))
+    view = replace(view, access=access, feature_level=max(view.feature_level, rule_levels.FIRST_ROLE))
     return (restore_rules.with_real_grants(view) if isinstance(command.change, RestoreRoles) else view), ()
 
 
@@ -343,7 +343,7 @@ _CARRIERS: dict[type[Command], Callable[[ClusterView, Any], _Step]] = {
     BeginMerge: lambda view, command: (merges.begun(view, command), ()),
     FinishMerge: lambda view, command: (merges.finished(view, command), ()),
     CancelMerge: lambda view, command: (merges.cancelled(view, command), ()),
-    AllKnow: lambda view, command: (replace(view, feature_level=max(view.feature_level, command.step)), ()),
+    AllKnow: lambda view, command: (member_rules.at_level(view, command.step), ()),
     Heal: _without_events(member_rules.healed),
     Rebalance: _without_events(member_rules.rebalanced),
     BeginMove: _without_events(move_rules.begun),
@@ -395,7 +395,7 @@ def _put_off(view: ClusterView, schema: Schema) -> tuple[Schema, list[Wish]]:
             continue
         if all(one is None or one.keyspace != name for one in (view.move, *view.wishes)):
             wishes.append(Wish(NOBODY, ALTER, keyspace=name, replication=altered.replication))
-        elif not view.supports(features.POSTPONED_REPLICATION):
+        elif not view.supports(rule_levels.POSTPONED_REPLICATION):
             raise InvalidRequest(
                 f"keyspace {name} is getting another replication already; ouro status shows when that is over"
             )

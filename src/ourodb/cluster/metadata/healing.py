@@ -32,13 +32,12 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.commands import Command, Heal, Suspect
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.member_rules import NO_ROWS
 from ourodb.cluster.metadata.move_rules import without_waiting_for
-from ourodb.cluster.metadata.ranges import TOO_FEW_DECIDE, too_few_machines, undecided_ranges
+from ourodb.cluster.metadata.ranges import too_few_machines, undecided_ranges
 from ourodb.cluster.metadata.submissions import Applied, Submissions
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.moves import HEAL, REMOVE, Move, MovedRange, Stage, ring_after
@@ -199,8 +198,6 @@ def _consequences(
             elif not any(node in live for node in one.before.nodes):
                 # For system keyspaces any live replica is enough as a source.
                 concerned |= dict.fromkeys(one.before.nodes)
-    if not view.supports(features.LINGERING_MEMBERS) and (undecided := undecided_ranges(view, going, live)):
-        obstacle = obstacle or TOO_FEW_DECIDE.format(undecided[0].keyspace)
     return sorted(concerned), obstacle
 
 
@@ -291,6 +288,11 @@ class Healing:
         }
         if self._down_since_ms.keys() != since.keys():
             self._changed_ms = now_ms
+
+    def restart_liveness(self, now_ms: int) -> None:
+        """Count the time for which members have been down from now on."""
+        self._down_since_ms = {}
+        self.track_liveness(now_ms)
 
     def long_down(self) -> tuple[NodeId, ...]:
         """The members that have been down for so long that moves no longer wait for them."""

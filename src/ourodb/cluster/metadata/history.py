@@ -23,7 +23,7 @@ from types import MappingProxyType
 
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
-from ourodb.cluster.gossip import features
+from ourodb.cluster.metadata import rule_levels
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.difference import changed
 from ourodb.cql.schema.model import GLOBAL, Keyspace, Schema, Table, copy_of
@@ -69,7 +69,7 @@ def recorded(before: ClusterView, after: ClusterView, at_us: int) -> ClusterView
     Args:
         at_us: the command's time; 0: it has none. If it changes a keyspace nevertheless, that one's history ends.
     """
-    if not after.supports(features.SCHEMA_HISTORY) or (not at_us and after.schema is before.schema):
+    if not after.supports(rule_levels.SCHEMA_HISTORY) or (not at_us and after.schema is before.schema):
         return after
     # A backup under way needs the versions since its moment, however long it takes.
     now_us = at_us if after.backups.run is None else min(at_us, after.backups.run.began_us)

@@ -34,7 +34,7 @@ from ourodb.cluster.metadata.machine_replacement import (
     next_step_of_machine,
     with_number,
 )
-from ourodb.cluster.metadata.messages import BY_NAME, Join, Joined, decode_body, encode_body
+from ourodb.cluster.metadata.messages import Join, Joined, decode_body, encode_body
 from ourodb.cluster.metadata.peers import Peers, Reports
 from ourodb.cluster.metadata.readmission import Obstacle, address_text, former_self, loss, next_step
 from ourodb.cluster.metadata.snapshot import decode_view
@@ -83,11 +83,11 @@ def new_member(config: Config, host_id: UUID, peer: Address, native: Address) ->
 def join_request(config: Config, member: NewMember, asks: str) -> Join:
     """Build the request by which this node joins."""
     start, cores = config.start_of_new_cores
-    # An older release would give the number to the first of several processes, and refuse the others.
+    # For several processes a number names the dead member's whole machine.
     name = str(config.replace) if config.replace and (cores or isinstance(config.replace, str)) else ""
     return Join(
         config.cluster_name,
-        msgspec.structs.replace(member, replaces=BY_NAME) if name else member,
+        msgspec.structs.replace(member, replaces=0) if name else member,
         asks=asks,
         is_forced=config.force == "on",
         cores=cores,
@@ -207,10 +207,6 @@ class Joiner:
             self.tick(self._consensus.now_ms)
         elif reply.replaces:
             self._end(AddressOfDeadMember(reply.refusal, reply.replaces))
-        elif f"no node {BY_NAME} " in reply.refusal:
-            attempt.reason = (
-                "the node that was asked runs an older release, which can't replace a whole machine"
-            )
         elif reply.refusal:
             self._end(ConfigurationProblem(reply.refusal))
         elif reply.snapshot:
@@ -339,7 +335,7 @@ class Admissions:
                 refusal=f"the cluster there is called {view.cluster_name!r} (id {view.cluster_id}), and this node is to"
                 f" be in {join.cluster_name!r}{'' if join.cluster_id is None else f' (id {join.cluster_id})'}"
             )
-        if join.asks and (refusal := self._reports().refusal(join.asks)):
+        if refusal := self._reports().refusal(join.asks):
             return Joined(refusal=refusal)
         return None
 

@@ -7,8 +7,6 @@ alone, and a repeated command has no effect.
 
 The dead machine is the one that ``--replace`` names, or that had one of the newcomer's addresses. It is all members of
 that host. If some of them are up, the host name doesn't mark what has failed, and only the named members are replaced.
-
-Before RELEASE_7 the processes replace the dead members one by one, by the commands that older releases know.
 """
 
 from __future__ import annotations
@@ -19,16 +17,13 @@ from msgspec import structs
 
 from ourodb.base import limits
 from ourodb.base.ports import Address, NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.commands import (
-    AddMember,
     Command,
     ForceRanges,
     NewMember,
-    RemoveMember,
     ReplaceMachine,
 )
-from ourodb.cluster.metadata.departure import cancellations
+from ourodb.cluster.metadata.departure import cancellation
 from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.messages import Join
 from ourodb.cluster.metadata.move_rules import pending_for
@@ -119,7 +114,7 @@ def _went_with_its_machine(view: ClusterView, new: NewMember) -> bool:
 def is_of_machine(view: ClusterView, join: Join, is_up: IsUp) -> bool:
     """Whether a request may concern other members than the one that it names."""
     new = join.member
-    if join.is_one_core or new.knows < features.MACHINE_MOVES or view.member_of_host(new.host_id) is not None:
+    if join.is_one_core or view.member_of_host(new.host_id) is not None:
         return False
     named, former = view.members.get(NodeId(new.replaces)), former_self(view, new)
     if named is not None and former is not None and not former.tokens:
@@ -153,7 +148,7 @@ def next_step_of_machine(
         if not former.tokens and pending_for(view, [former.id]):
             # An earlier successor at this address has lost what it had copied.
             try:
-                return cancellations(view, [former.id], wall_ms)[0]
+                return cancellation(view, [former.id], wall_ms)
             except InvalidRequest as error:
                 return Obstacle(f"node {former.id}, which had this address, is still joining: {error}")
     begun = pending_for(view, admitted)
@@ -170,14 +165,7 @@ def next_step_of_machine(
     gone = [
         one for one in _dead_machine(view, named, is_up) if all(wish.replaces != one.id for wish in begun)
     ]
-    if not fresh:
-        # Before RELEASE_7, the dead members for which the new machine has no process are removed last.
-        gone = [
-            one
-            for one in gone
-            if not pending_for(view, [one.id]) and not view.supports(features.MACHINE_MOVES)
-        ]
-    if not gone:
+    if not fresh or not gone:
         return None
     if any(wish not in begun for wish in pending_for(view, [one.id for one in gone])):
         # No refusal: this member may lag, while another has seen the move cancelled, and admits the machine.
@@ -188,7 +176,7 @@ def next_step_of_machine(
         raise InvalidRequest(refusal)
     steps: list[Command] = [release_of(one) for one in dict.fromkeys(formers) if one.peer[1]]
     steps += _restarts_of_ranges(view, gone, is_up)
-    steps += _replacement(view, fresh, gone)
+    steps.append(ReplaceMachine(tuple(fresh), tuple(one.id for one in gone)))
     # No member loses its address, and no range its rows, for a newcomer that is then refused.
     after = view
     for step in steps:
@@ -201,24 +189,6 @@ def _restarts_of_ranges(view: ClusterView, gone: Sequence[Member], is_up: IsUp) 
     ids = {one.id for one in gone}
     only = [one for one in view.ranges.values() if ids.issuperset(one.holders)]
     keeper = next((node for node, member in view.members.items() if member.tokens and is_up(node)), None)
-    if not only or keeper is None or not view.supports(features.FORCED_RANGES):
+    if not only or keeper is None:
         return []
     return [ForceRanges(tuple((one.id, one.generation, keeper) for one in only))]
-
-
-def _replacement(view: ClusterView, fresh: Sequence[NewMember], gone: Sequence[Member]) -> list[Command]:
-    if view.supports(features.MACHINE_MOVES):
-        return [ReplaceMachine(tuple(fresh), tuple(one.id for one in gone))]
-    if (
-        view.has_user_tables
-        and fresh
-        and len(gone) > 1
-        and (fresh[0].host != gone[0].host or len(fresh) < len(gone))
-    ):
-        # The first move would wait for ever for the second dead process, which would gain some of the ring.
-        raise InvalidRequest(
-            f"until the upgrade is finished, the successor of machine {gone[0].host} needs its name, and at least its"
-            f" number of processes: --host-id {gone[0].host} --cores {len(gone)}"
-        )
-    pairs = [AddMember(structs.replace(new, replaces=one.id)) for new, one in zip(fresh, gone, strict=False)]
-    return [*pairs, *(RemoveMember(one.host_id) for one in gone[len(fresh) :])]

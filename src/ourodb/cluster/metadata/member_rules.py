@@ -15,7 +15,7 @@ from uuid import UUID
 from ourodb.base import limits
 from ourodb.base.ports import Address, NodeId
 from ourodb.cluster.gossip import features
-from ourodb.cluster.metadata import backups
+from ourodb.cluster.metadata import backups, rule_levels, seat_rules
 from ourodb.cluster.metadata.commands import (
     AddMember,
     FoundCluster,
@@ -63,14 +63,18 @@ NO_ROWS: Final = "there are no rows that would need other replicas"
 def founded(view: ClusterView, command: FoundCluster) -> ClusterView:
     if view.members:
         raise InvalidRequest(f"the cluster {view.cluster_name} was founded already")
-    named = replace(
-        view,
-        cluster_id=command.cluster_id,
-        cluster_name=command.name,
-        feature_level=command.member.knows,
-    )
+    named = replace(view, cluster_id=command.cluster_id, cluster_name=command.name)
+    named = at_level(named, command.member.knows)
     after = _with_member(named, command.member)
     return replace(after, voters=tuple(after.members))
+
+
+def at_level(view: ClusterView, level: int) -> ClusterView:
+    """The view with at least this feature level, and with what reaching it changes."""
+    after = replace(view, feature_level=max(view.feature_level, level))
+    if after.supports(rule_levels.ALL_SERVE) and not view.supports(rule_levels.ALL_SERVE):
+        return seat_rules.with_all_serving(after)
+    return after
 
 
 def added(view: ClusterView, command: AddMember) -> ClusterView:
@@ -78,6 +82,10 @@ def added(view: ClusterView, command: AddMember) -> ClusterView:
     if view.member_of_host(new.host_id) is not None:
         return view
     _check_newcomer(view, new)
+    if new.knows < view.feature_level and view.supports(rule_levels.LASTING_LEVEL):
+        raise InvalidRequest(
+            "this version of OuroDB is too old for the cluster; start the version that the other nodes have"
+        )
     if new.knows < max(view.feature_level, features.RELEASE_2):
         refuse_former(view)
         _check_older_can_follow(view)
@@ -114,7 +122,7 @@ def _check_newcomer(view: ClusterView, new: NewMember) -> None:
 def _check_older_can_follow(view: ClusterView) -> None:
     """A release before RELEASE_7 would grant a machine's wishes one by one, and wait for absent members."""
     kinds = [one.kind for one in (view.move, *view.wishes) if one is not None]
-    if view.supports(features.MACHINE_MOVES) and (
+    if view.supports(rule_levels.MACHINE_MOVES) and (
         REPLACE in kinds or (view.move is not None and view.move.absent)
     ):
         raise InvalidRequest(
@@ -127,7 +135,7 @@ def machine_replaced(view: ClusterView, command: ReplaceMachine) -> ClusterView:
     """Add a machine's processes without tokens, and queue the wishes by which they replace the dead members."""
     if any(view.member_of_host(new.host_id) is not None for new in command.members):
         return view
-    if not view.supports(features.MACHINE_MOVES):
+    if not view.supports(rule_levels.MACHINE_MOVES):
         raise InvalidRequest("a node of an older release has joined meanwhile; try again")
     gone = [NodeId(node) for node in command.gone]
     after, wishes = view, []

@@ -12,7 +12,7 @@ from types import MappingProxyType
 
 from msgspec.structs import replace as changed
 
-from ourodb.cluster.gossip import features
+from ourodb.cluster.metadata import rule_levels
 from ourodb.cluster.metadata.commands import BeginMerge, CancelMerge, FinishMerge
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.ranges import Range
@@ -34,7 +34,7 @@ def neighbours(view: ClusterView, number: int) -> tuple[Range, Range]:
     right = view.ranges.get(number)
     if right is None:
         raise InvalidRequest(f"there is no range {number}; ouro ranges shows them")
-    if not view.supports(features.RANGE_MERGES):
+    if not view.supports(rule_levels.RANGE_MERGES):
         raise InvalidRequest("ranges can't be merged before the upgrade of all nodes is finished")
     left = left_of(view, right)
     if left is None:

@@ -24,9 +24,6 @@ from ourodb.cluster.metadata.commands import NewMember
 from ourodb.cluster.raft.messages import Entry
 from ourodb.errors import ProtocolError
 
-BY_NAME: Final = -1
-"""No member's id, so that an older release refuses the request, and doesn't add the node beside the dead ones."""
-
 
 class Propose(msgspec.Struct, frozen=True, omit_defaults=True):
     """Asks the leader to append an entry with this payload."""
@@ -92,12 +89,12 @@ class Join(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         cluster_id: the expected cluster, if the node knows it.
-        asks: the security that the node will require of its clients; empty from a release before RELEASE_3.
+        asks: the security that the node will require of its clients.
         is_forced: replace a dead member even if it was the only replica of some rows.
         cores: the peer addresses of all processes of a new machine that is to replace a dead one, if it has several.
         start: the same in the requests of these processes, and another at the machine's next start.
         is_one_core: the node replaces no more than one member, since the other processes of its machine have data.
-        replaces_name: the dead machine's host name or address, or a node's number. ``member.replaces`` is then BY_NAME.
+        replaces_name: the dead machine's host name or address, or a node's number. ``member.replaces`` is then 0.
     """
 
     cluster_name: str

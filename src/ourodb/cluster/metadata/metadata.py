@@ -37,6 +37,7 @@ from ourodb.cluster.metadata.evolution import Outcome, apply
 from ourodb.cluster.metadata.healing import Healing, Prospect
 from ourodb.cluster.metadata.inquiries import Inquiries
 from ourodb.cluster.metadata.join import Admissions, JoinAttempt, Joiner
+from ourodb.cluster.metadata.levels import LevelRecorder
 from ourodb.cluster.metadata.messages import AwaitEpoch, decode_body
 from ourodb.cluster.metadata.move_driver import MoveDriver
 from ourodb.cluster.metadata.peers import Peers, Reports, SendMessage
@@ -97,13 +98,15 @@ class Metadata:
             self._consensus, self._submissions, reports, lambda: self._upkeep.is_at_rest, long_down
         )
         self.range_placer = RangePlacer(
-            self._consensus, self._submissions, reports, Slicer(ports.clock, ports.scheduler), long_down
+            self._consensus, self._submissions, Slicer(ports.clock, ports.scheduler), long_down
         )
+        self._levels = LevelRecorder(self._consensus, reports, ports.random)
         self._amnesia = Amnesia(self._consensus, self._submissions, self._catch_up, ports.clock)
         self._joining = Joiner(self._consensus, self._peers, ports.transport)
         self._timer: Timer | None = None
         self._timer_ms = 0
         self._check_ms = 0
+        self._was_migrated = False
         # Members and voters as of the last view: once they change, the voters are looked at without delay.
         self._checked: tuple[object, object] = (self.view.members, self.view.voters)
 
@@ -191,6 +194,7 @@ class Metadata:
         view = self._consensus.recover()
         # Tables keep their bytes, so the first snapshot doesn't make clients wait for all of them.
         encode_schema(view.schema)
+        self._was_migrated = view.is_migrated
         return view
 
     def forget(self, is_restored: Callable[[NodeId], bool], on_over: Callable[[bool], None]) -> None:
@@ -455,6 +459,10 @@ class Metadata:
         self._catch_up.on_progress()
         self._inquiries.check_round()
         view = self._consensus.view
+        if view.is_migrated and not self._was_migrated:
+            # Members that ran an earlier release until now seemed to be down, and must not be evicted for that time.
+            self._was_migrated = True
+            self._healing.restart_liveness(self._consensus.now_ms)
         if (view.members, view.voters) != self._checked:
             self._checked = (view.members, view.voters)
             self._check_ms = 0
@@ -467,6 +475,7 @@ class Metadata:
 
     def on_leader(self) -> None:
         self._upkeep.on_leader()
+        self._levels.on_leader()
         self.moves.on_leader()
         self.range_placer.on_leader()
         self._healing.on_leader()
@@ -488,11 +497,13 @@ class Metadata:
         self._inquiries.tick(now_ms)
         self._catch_up.pull_if_due(now_ms)
         self._joining.tick(now_ms)
-        self.moves.tick(now_ms)
-        self.range_placer.tick(now_ms)
-        self._healing.tick(now_ms)
+        self._levels.tick(now_ms)
+        if self.view.is_migrated:
+            self.moves.tick(now_ms)
+            self.range_placer.tick(now_ms)
+            self._healing.tick(now_ms)
         self._amnesia.tick(now_ms)
-        if self._upkeep.is_needed and now_ms >= self._check_ms:
+        if self.view.is_migrated and self._upkeep.is_needed and now_ms >= self._check_ms:
             self._check_ms = now_ms + limits.VOTERS_CHECK_MS
             self._upkeep.tick(now_ms)
         self._arm()
@@ -500,10 +511,13 @@ class Metadata:
     def _arm(self) -> None:
         """Schedule ``tick``: soon while something waits, seldom while this node leads others, else not at all."""
         now_ms = self._consensus.now_ms
-        if self._submissions or self._waiters or self._inquiries or self._joining or self._catch_up.is_needed:
+        is_waiting = self._submissions or self._waiters or self._inquiries or self._joining
+        if is_waiting or self._catch_up.is_needed or self._levels.is_needed:
             due_ms = now_ms + limits.METADATA_TICK_MS
         elif self._amnesia.is_needed:
             due_ms = now_ms + limits.METADATA_RETRY_MS
+        elif not self.view.is_migrated:
+            return
         elif self.moves.is_needed or self.range_placer.is_needed:
             due_ms = now_ms + limits.METADATA_MOVES_MS
         elif self._upkeep.is_needed:

@@ -24,7 +24,6 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.commands import AbortMove, AdvanceMove, BeginMove, Command, NodeCopied
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.healing import whole_domains
@@ -110,8 +109,7 @@ class MoveDriver:
             elif view.wishes != self._wishes:
                 self._wishes, self._wishes_since_ms = view.wishes, now_ms
             elif now_ms - self._wishes_since_ms >= limits.MOVE_GATHER_MS and not self._awaits_handover(view):
-                down = self._long_down() if view.supports(features.ABSENT_MEMBERS) else ()
-                self._submit(BeginMove(self._consensus.wall_ms, down=down))
+                self._submit(BeginMove(self._consensus.wall_ms, down=self._long_down()))
             return
         self._supervise(view, view.move, now_ms)
 
@@ -187,7 +185,7 @@ class MoveDriver:
         member's ranges that have no majority: the member stays for them, without tokens.
         """
         dead = gone_for_good(move)
-        if dead and view.supports(features.LINGERING_MEMBERS):
+        if dead:
             live = {node for node in view.members if self._is_live(node)}
             return any(can_hand_on(view, node, live) for node in dead)
         return any(holds_ranges(view, node) for node in move.departing)

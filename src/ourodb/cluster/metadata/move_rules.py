@@ -14,7 +14,7 @@ from dataclasses import replace
 from types import MappingProxyType
 
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
+from ourodb.cluster.metadata import rule_levels
 from ourodb.cluster.metadata.commands import (
     AbortMove,
     AdvanceMove,
@@ -77,11 +77,11 @@ def _granted(view: ClusterView) -> list[Wish]:
     first = view.wishes[0]
     alike = [wish for wish in view.wishes if wish.kind == first.kind]
     shared_since = {
-        JOIN: features.SHARED_JOINS,
-        HEAL: features.SHARED_JOINS,
-        REMOVE: features.SHARED_REMOVALS,
-        REPLACE: features.MACHINE_MOVES,
-        LEAVE: features.MACHINE_MOVES,
+        JOIN: rule_levels.SHARED_JOINS,
+        HEAL: rule_levels.SHARED_JOINS,
+        REMOVE: rule_levels.SHARED_REMOVALS,
+        REPLACE: rule_levels.MACHINE_MOVES,
+        LEAVE: rule_levels.MACHINE_MOVES,
     }
     if first.kind not in shared_since or not view.supports(shared_since[first.kind]):
         return [first]
@@ -108,7 +108,7 @@ def _tokens_after(view: ClusterView, granted: Sequence[Wish]) -> dict[NodeId, tu
             tokens[wish.node] = chosen
             members[wish.node] = replace(new, tokens=chosen)
     # A snapshot sorts them, and a node that has started from one must remove the members in the same order.
-    return dict(sorted(tokens.items())) if view.supports(features.MACHINE_MOVES) else tokens
+    return dict(sorted(tokens.items())) if view.supports(rule_levels.MACHINE_MOVES) else tokens
 
 
 def without_waiting_for(view: ClusterView, down: Collection[NodeId]) -> ClusterView:
@@ -117,7 +117,7 @@ def without_waiting_for(view: ClusterView, down: Collection[NodeId]) -> ClusterV
     if (
         move is None
         or move.kind not in (JOIN, LEAVE, REMOVE, REPLACE)
-        or not view.supports(features.ABSENT_MEMBERS)
+        or not view.supports(rule_levels.ABSENT_MEMBERS)
     ):
         return view
     absent = {node for node in down if node in view.members and node not in move.tokens}
@@ -169,7 +169,7 @@ def advanced(view: ClusterView, command: AdvanceMove) -> tuple[ClusterView, tupl
             raise InvalidRequest(f"nodes {lacking} haven't copied what they are to hold")
         return replace(view, move=replace(move, stage=Stage.SWITCHED, since=index)), ()
     holding = [node for node in move.departing if holds_ranges(view, node)]
-    if holding and not (view.supports(features.LINGERING_MEMBERS) and gone_for_good(move)):
+    if holding and not (view.supports(rule_levels.LINGERING_MEMBERS) and gone_for_good(move)):
         raise InvalidRequest(f"nodes {holding} still have copies of ranges")
     moved = {
         node: replace(member, tokens=move.tokens.get(node, member.tokens))
@@ -193,7 +193,7 @@ def aborted(view: ClusterView, command: AbortMove) -> ClusterView:
     after = _without_move(view, move)
     if (
         move.keyspace
-        and view.supports(features.POSTPONED_REPLICATION)
+        and view.supports(rule_levels.POSTPONED_REPLICATION)
         and all(wish.keyspace != move.keyspace for wish in view.wishes)
     ):
         wish = Wish(NOBODY, ALTER, keyspace=move.keyspace, replication=move.replication)
@@ -269,7 +269,7 @@ def _without_wishes(view: ClusterView, dropped: Sequence[Wish]) -> ClusterView:
         member = view.members[node]
         # A newcomer that has been given ranges meanwhile lingers until they have left it.
         if not member.tokens and (
-            not view.supports(features.LINGERING_MEMBERS) or not holds_ranges(view, node)
+            not view.supports(rule_levels.LINGERING_MEMBERS) or not holds_ranges(view, node)
         ):
             after = without_member(after, member)
     return after

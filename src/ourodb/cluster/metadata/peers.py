@@ -22,6 +22,7 @@ class Reports(NamedTuple):
         hints: how many hints a member holds.
         hands_over: whether a member has yet to hand over rows that it has lost.
         all_know: whether all members have a feature level.
+        older_runs: whether a member is known to be running a release that the handshake refuses.
         refusal: given what a newcomer requires of its clients, returns why it can't join; empty if it can.
     """
 
@@ -29,10 +30,13 @@ class Reports(NamedTuple):
     hints: Callable[[NodeId], int]
     hands_over: Callable[[NodeId], bool]
     all_know: Callable[[int], bool]
+    older_runs: Callable[[], bool]
     refusal: Callable[[str], str]
 
 
-NO_REPORTS: Final = Reports(lambda _: 0, lambda _: 0, lambda _: False, lambda _: False, lambda _: "")
+NO_REPORTS: Final = Reports(
+    lambda _: 0, lambda _: 0, lambda _: False, lambda _: False, lambda: False, lambda _: ""
+)
 """Those of a node that is no member yet, and so doesn't gossip."""
 
 

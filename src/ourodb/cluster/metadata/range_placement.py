@@ -1,8 +1,8 @@
 """The metadata leader assigns new replicas to ranges with leaders when members or replications change.
 
 Only a few ranges move at a time. All state is in the log, so the next leader continues where the last one stopped. The
-leader plans again whenever an input of the plan changes. It also raises the view's feature level after an upgrade.
-Before it moves ranges, it splits those that reach across the border of a span.
+leader plans again whenever an input of the plan changes. Before it moves ranges, it splits those that reach across the
+border of a span.
 
 A plan for thousands of ranges takes longer than followers wait for a heartbeat, so it is made in time slices.
 """
@@ -17,10 +17,8 @@ import structlog
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.base.time_slices import SlicedWork, Slicer
-from ourodb.cluster.gossip.features import LEVELS
-from ourodb.cluster.metadata.commands import AllKnow, Command, PlaceRanges, SplitRange
+from ourodb.cluster.metadata.commands import Command, PlaceRanges, SplitRange
 from ourodb.cluster.metadata.consensus import Consensus
-from ourodb.cluster.metadata.peers import Reports
 from ourodb.cluster.metadata.ranges import crowded_ranges, going_nodes, missing_borders, wanted_places
 from ourodb.cluster.metadata.submissions import Applied, Submissions
 from ourodb.cluster.metadata.view import ClusterView
@@ -33,18 +31,16 @@ Places = deque[tuple[int, tuple[NodeId, ...]]]
 
 
 class RangePlacer:
-    """Submits ``PlaceRanges``, ``SplitRange`` and ``AllKnow`` while this node leads the metadata log."""
+    """Submits ``PlaceRanges`` and ``SplitRange`` while this node leads the metadata log."""
 
     def __init__(
         self,
         consensus: Consensus,
         submissions: Submissions,
-        reports: Callable[[], Reports],
         slicer: Slicer,
         long_down: Callable[[], tuple[NodeId, ...]] = tuple,
     ) -> None:
         self._long_down = long_down
-        self._reports = reports
         self._consensus = consensus
         self._is_live = consensus.is_live
         self._submissions = submissions
@@ -73,17 +69,9 @@ class RangePlacer:
         self._down_since_ms.clear()
 
     def tick(self, now_ms: int) -> None:
-        """Raise the feature level, or submit the next part of the plan."""
+        """Submit the next part of the plan."""
         consensus, view = self._consensus, self._consensus.view
-        if not consensus.is_leader or self._is_submitting:
-            return
-        # An entry that isn't applied yet may admit a node of an older release.
-        is_applied = len(view.members) == 1 or consensus.log.applied == consensus.log.last_index
-        for level in LEVELS:
-            if view.feature_level < level and is_applied and self._reports().all_know(level):
-                self._submit(AllKnow(level, consensus.wall_us))
-                return
-        if not view.ranges_can_move or not view.ranges:
+        if not consensus.is_leader or self._is_submitting or not view.ranges:
             return
         for number, at in missing_borders(view).items():
             if not view.ranges[number].target_replicas and len(view.ranges) < limits.RANGES_MAX:
@@ -108,7 +96,7 @@ class RangePlacer:
         """Plan again if an input has changed, or ranges have just been spread over the zones."""
         names = sorted({one.keyspace for one in view.ranges.values()})
         keyspaces = [view.schema.keyspaces[name] for name in names]
-        rules = view.feature_level, [(one.replication, one.leaders, one.spans) for one in keyspaces]
+        rules = [(one.replication, one.leaders, one.spans) for one in keyspaces]
         live = frozenset(node for node in view.members if self._is_live(node))
         going = going_nodes(view)
         # A command based on an older view may have put a replica on a departing node.

@@ -25,7 +25,7 @@ from msgspec import structs
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.base.time_slices import SlicedWork
-from ourodb.cluster.gossip import features
+from ourodb.cluster.metadata import rule_levels
 from ourodb.cluster.metadata.commands import ForceRanges, LeadRange, PlaceRanges, RangePlaced, SplitRange
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.raft.leadership import majority
@@ -113,14 +113,14 @@ def _check_altered(view: ClusterView, keyspace: Keyspace) -> None:
 
 def _check_pinned(view: ClusterView, keyspace: Keyspace) -> None:
     """Raise ``InvalidRequest`` if a keyspace can't get these ``leaders`` and ``spans``."""
-    if not view.supports(features.PLACEMENT_RULES):
+    if not view.supports(rule_levels.PLACEMENT_RULES):
         raise InvalidRequest(
             f"Keyspace {keyspace.name} can have the options leaders and spans only once the upgrade of all nodes to"
             " this version of OuroDB is finished"
         )
     members = _lasting_members(view)
     # Gateways go on editing other spans while a data centre is lost.
-    is_edited = keyspace.name == POSTGRES_KEYSPACE and view.supports(features.SHARD_PLACEMENT)
+    is_edited = keyspace.name == POSTGRES_KEYSPACE and view.supports(rule_levels.SHARD_PLACEMENT)
     kept = set(view.schema.keyspaces.get(keyspace.name, keyspace).spans if is_edited else ())
     for span in keyspace.spans:
         if span.replication and span not in kept and not parts_of(span.replication, members):
@@ -233,15 +233,10 @@ def move_of_copy(view: ClusterView, number: int, giver: int, receiver: int) -> P
 def replicas_led_by(view: ClusterView, number: int, node: NodeId) -> tuple[NodeId, ...]:
     """A range's replicas with a new node as the first, in place of one of its data centre.
 
-    Empty if the range would then be in fewer racks or on fewer hosts, or while an upgrade keeps its row locks from
-    moving with it. Its leader is replaced last.
+    Empty if the range would then be in fewer racks or on fewer hosts. Its leader is replaced last.
     """
     nodes = view.ranges[number].nodes
-    if (
-        node in nodes
-        or not view.supports(features.LOAD_BALANCING)
-        or not view.members.keys() >= {node, *nodes}
-    ):
+    if node in nodes or not view.members.keys() >= {node, *nodes}:
         return ()
     domains = failure_domains([view.members[each] for each in (node, *nodes)])
 
@@ -313,7 +308,7 @@ def with_split(view: ClusterView, command: SplitRange) -> ClusterView:
     if (
         found.keyspace == POSTGRES_KEYSPACE
         and command.at < ORACLE_KEYS_END
-        and view.supports(features.TIMESTAMP_ORACLE)
+        and view.supports(rule_levels.TIMESTAMP_ORACLE)
     ):
         raise InvalidRequest(f"range {found.id} can't be split there: PostgreSQL's own keys stay together")
     if len(view.ranges) >= limits.RANGES_MAX:
@@ -323,7 +318,9 @@ def with_split(view: ClusterView, command: SplitRange) -> ClusterView:
         sites.successors(found.nodes, rule.leaders, found.nodes[0]), _leaderships(view)
     )
     before, after = found.split(command.at, view.next_range, leader, view.epoch + 1)
-    after = structs.replace(after, is_automatic=command.is_automatic and view.supports(features.RANGE_MERGES))
+    after = structs.replace(
+        after, is_automatic=command.is_automatic and view.supports(rule_levels.RANGE_MERGES)
+    )
     ranges = MappingProxyType({**view.ranges, before.id: before, after.id: after})
     return replace(view, ranges=ranges, next_range=view.next_range + 1)
 
@@ -377,23 +374,12 @@ def wanted_places(
     ranges, keyspaces = tuple(view.ranges.values()), view.schema.keyspaces
     replications = {name: keyspaces[name].replication for name in {one.keyspace for one in ranges}}
     pinned = {one.id: view.rule_of(one) for one in ranges if keyspaces[one.keyspace].is_pinned}
-    # During an upgrade, a metadata leader of an older release would move the replicas back to even out the nodes.
-    is_mixed = not view.supports(features.LOAD_BALANCING)
     # While a replacement is queued, the ranges stay where they are. They would move to other machines and then back.
     queued = {node for wish in view.wishes if wish.replaces for node in (wish.node, wish.replaces)}
     able = {member.id for member in _lasting_members(view)}
     able.update(node for node in queued if view.members[node].tokens or holds_ranges(view, node))
     members = [member for node, member in view.members.items() if node in able]
-    return plan(
-        ranges,
-        replications,
-        members,
-        live,
-        pinned,
-        view.sites(),
-        simple_ignores_racks=is_mixed,
-        long_down=long_down,
-    )
+    return plan(ranges, replications, members, live, pinned, view.sites(), long_down=long_down)
 
 
 def too_few_machines(view: ClusterView, going: Collection[NodeId]) -> str:

@@ -8,10 +8,10 @@ the address. ``next_step`` returns the commands that have to precede the newcome
 - a member that owns nothing yet, because it died while it joined or replaced another, is removed;
 - ranges with leaders whose only replica was the dead member restart empty (``ForceRanges``).
 
-Every release applies all but the last alike. The newcomer has to name the member that it replaces, because an empty
-folder may also be the wrong folder, or an unmounted disk; the refusal gives it the id. If the dead member was the only
-replica of some rows, ``loss`` says so, and the operator needs ``--force``. A member that stays only for its ranges
-(``ranges.lingering``) has no tokens to take over, and only releases its address.
+The newcomer has to name the member that it replaces, because an empty folder may also be the wrong folder, or an
+unmounted disk; the refusal gives it the id. If the dead member was the only replica of some rows, ``loss`` says so, and
+the operator needs ``--force``. A member that stays only for its ranges (``ranges.lingering``) has no tokens to take
+over, and only releases its address.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ from dataclasses import dataclass
 import msgspec
 
 from ourodb.base.ports import Address, NodeId
-from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.commands import (
     AbortMove,
     AddMember,
@@ -32,7 +31,7 @@ from ourodb.cluster.metadata.commands import (
     RemoveMember,
     UpdateMember,
 )
-from ourodb.cluster.metadata.departure import cancellations
+from ourodb.cluster.metadata.departure import cancellation
 from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.healing import lost_with
 from ourodb.cluster.metadata.ranges import holds_ranges, lingering
@@ -66,7 +65,7 @@ def next_step(
         RequestError: the node can't be a member.
     """
     step = _step_of_members(view, new, is_up, wall_ms)
-    if not isinstance(step, AddMember) or not view.supports(features.FORCED_RANGES):
+    if not isinstance(step, AddMember):
         return step
     gone = NodeId(step.member.replaces)
     only = [one for one in view.ranges.values() if one.holders == (gone,)]
@@ -91,9 +90,8 @@ def _step_of_members(
         if move is None or former.id not in move.tokens:
             if not holds_ranges(view, former.id):
                 return RemoveMember(former.host_id)
-            if view.supports(features.CANCELLED_MOVES):
-                return cancellations(view, [former.id], wall_ms)[0]
-        elif move.stage is Stage.COPYING:
+            return cancellation(view, [former.id], wall_ms)
+        if move.stage is Stage.COPYING:
             reason = f"node {former.id} has lost what it had copied"
             return AbortMove(move.id, reason, wall_ms, blamed=former.id)
     if (move is not None and former.id in move.tokens) or any(
@@ -131,10 +129,7 @@ def loss(view: ClusterView, new: NewMember, is_up: Callable[[NodeId], bool]) -> 
         return ""
     if not gone.tokens and gone.id not in lingering(view):
         return ""
-    text = loss_of(view, [gone])
-    if text and new.knows < features.FORCED_RANGES:
-        return f"{text}, which takes the version of OuroDB that the others run"
-    return text
+    return loss_of(view, [gone])
 
 
 def loss_of(view: ClusterView, gone: Sequence[Member]) -> str:

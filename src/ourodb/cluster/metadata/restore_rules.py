@@ -26,8 +26,7 @@ import msgspec
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
-from ourodb.cluster.metadata import standby_rules
+from ourodb.cluster.metadata import rule_levels, standby_rules
 from ourodb.cluster.metadata.commands import BeginRestore, CancelRestore, FinishRestore, NodeLoaded
 from ourodb.cluster.metadata.restore_state import Ended, Restore, Restores, Source
 from ourodb.cluster.metadata.view import ClusterView
@@ -88,7 +87,7 @@ def begun(view: ClusterView, command: BeginRestore) -> ClusterView:
         view,
         schema=replace(schema, next_incarnation=run.reserved.stop),
         restores=Restores(run, view.restores.last),
-        feature_level=max(view.feature_level, features.BACKUPS),
+        feature_level=max(view.feature_level, rule_levels.BACKUPS),
     )
 
 

@@ -1,7 +1,7 @@
 """What the metadata log knows of restores from backups: the one that is under way, and how the last one ended.
 
 ``restore_rules`` has the commands' effects. Snapshots of the view store these classes as they are, so the names of
-their fields never change. All of it exists only from RELEASE_3 on.
+their fields never change.
 """
 
 from __future__ import annotations
@@ -28,10 +28,9 @@ class Source(msgspec.Struct, frozen=True, omit_defaults=True):
         at_us: the moment that is read.
         tables: the name in the backup of each table, by its name here.
         is_whole: these are all the tables that it had.
-        timeline: of the change log that leads from the backup to ``at_us``; empty: the backup has that moment. Only
-            with ``features.CHANGE_LOG``.
+        timeline: of the change log that leads from the backup to ``at_us``; empty: the backup has that moment.
         is_log_end: the operator has named no moment, and that log ended at ``at_us`` when the restore began.
-        follow: only for PostgreSQL's keyspace, and with ``features.CHANGE_LOG``.
+        follow: only for PostgreSQL's keyspace.
     """
 
     keyspace: str

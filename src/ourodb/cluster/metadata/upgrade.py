@@ -4,47 +4,22 @@ A node that *holds* the upgrade announces the level that the cluster has, which 
 still to be upgraded. The upgrade is finished once the log records the newest level: the leader does that when no
 member holds, and ``ouro upgrade --finish`` does it at once. Then every node marks its store, so that an older release
 doesn't open it, and refuses older peers (``replication.peer_admission``).
+
+A hold returns to no level below ``features.OLDEST``: see ``node.migrations``.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Final
 
-from ourodb.base.ports import NodeId, Store
-from ourodb.cluster.gossip.features import NEWEST, OLDEST_HELD, RELEASE_4, RELEASE_5, RELEASE_6
+from ourodb.base.ports import NodeId, Store, value_of
+from ourodb.cluster.gossip import features
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.state import FEATURE_LEVEL, HELD_LEVEL
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.errors import OuroError
-from ourodb.storage.engine.families import (
-    FORMAT,
-    FORMAT_KEY,
-    METADATA,
-    RELEASE_4_FORMAT,
-    RELEASE_5_FORMAT,
-    RELEASE_6_FORMAT,
-)
-
-STORE_FORMATS: Final = (
-    (NEWEST, FORMAT),
-    (RELEASE_6, RELEASE_6_FORMAT),
-    (RELEASE_5, RELEASE_5_FORMAT),
-    (RELEASE_4, RELEASE_4_FORMAT),
-)
-"""(a feature level, the store format that keeps all earlier releases out), the newest first."""
-
-HOLDS: Final = " (holds the upgrade)"
-"""Follows the address of such a member."""
-
-
-def how_to_upgrade(members: list[str]) -> str:
-    """The advice for a refusal, from the result of ``Upgrade.members_without``."""
-    older = [one for one in members if not one.endswith(HOLDS)]
-    steps = [f"upgrade {', '.join(older)} first, or start what is down"] if older else []
-    if older != members:
-        steps.append("finish the held upgrade with `ouro upgrade --finish`")
-    return "; then ".join(steps)
+from ourodb.storage.engine import families
+from ourodb.storage.engine.families import FORMAT_KEY, METADATA
 
 
 class Upgrade:
@@ -53,43 +28,35 @@ class Upgrade:
     def __init__(self, view: ClusterView, gossip: Gossip, store: Store, *, holds: bool) -> None:
         self._gossip = gossip
         self._store = store
-        stored = store.get(METADATA, FORMAT_KEY)
-        self._format = int(stored) if isinstance(stored, bytes) else 0
-        self._announced = OLDEST_HELD if holds else NEWEST
-        gossip.update(**{FEATURE_LEVEL: self._announced}, **({HELD_LEVEL: NEWEST} if holds else {}))
+        self._format = int(value_of(store, METADATA, FORMAT_KEY) or 0)
+        self._announced = features.OLDEST if holds else features.NEWEST
+        gossip.update(**{FEATURE_LEVEL: self._announced}, **({HELD_LEVEL: features.NEWEST} if holds else {}))
         self.view_changed(view)
 
     @property
     def is_finished(self) -> bool:
-        return self._view.feature_level >= NEWEST
+        return self._view.feature_level >= features.NEWEST
 
     def view_changed(self, view: ClusterView) -> None:
         self._view = view
-        if self._announced < min(view.feature_level, NEWEST):
-            self._announced = min(view.feature_level, NEWEST)
+        if self._announced < min(view.feature_level, features.NEWEST):
+            self._announced = min(view.feature_level, features.NEWEST)
             self._gossip.update(**{FEATURE_LEVEL: self._announced})
-        needed = next((number for level, number in STORE_FORMATS if view.feature_level >= level), 0)
-        if self._format < needed:
+        if self.is_finished and self._format < families.FORMAT:
             # On a full disk the next view or the next start marks the store.
             with suppress(OuroError):
-                self._store.apply(((METADATA, FORMAT_KEY, b"%d" % needed),))
-                self._format = needed
+                self._store.apply(((METADATA, FORMAT_KEY, b"%d" % families.FORMAT),))
+                self._format = families.FORMAT
 
-    def members_without(self, level: int) -> list[str]:
-        """The addresses of the members that aren't known to have a level, or that hold it back."""
-        if self._view.feature_level >= level:
-            return []
-        return [
-            f"{member.peer[0]}:{member.peer[1]}{HOLDS if self._says(node, HELD_LEVEL) >= level else ''}"
-            for node, member in self._view.members.items()
-            if self._says(node, FEATURE_LEVEL) < level
-        ]
+    def all_know(self, level: int) -> bool:
+        """Whether all members are known to have a level, and none holds it back."""
+        return all(self._says(node, FEATURE_LEVEL) >= level for node in self._view.members)
 
     def holders(self) -> list[NodeId]:
         """The members that run this release, and hold the upgrade."""
         if self.is_finished:
             return []
-        return [id for id in self._view.members if self._says(id, HELD_LEVEL) >= NEWEST]
+        return [id for id in self._view.members if self._says(id, HELD_LEVEL) >= features.NEWEST]
 
     def older(self) -> list[NodeId]:
         """The members that aren't known to run this release."""
@@ -97,7 +64,7 @@ class Upgrade:
             node
             for node in self._view.members
             if not self.is_finished
-            and max(self._says(node, FEATURE_LEVEL), self._says(node, HELD_LEVEL)) < NEWEST
+            and max(self._says(node, FEATURE_LEVEL), self._says(node, HELD_LEVEL)) < features.NEWEST
         ]
 
     def _says(self, node: NodeId, field: str) -> int:

@@ -19,6 +19,7 @@ from uuid import UUID
 from ourodb.base.ports import NodeId
 from ourodb.base.timeline import NO_STEPS, Timeline
 from ourodb.cluster.gossip import features
+from ourodb.cluster.metadata import rule_levels
 from ourodb.cluster.metadata.backups import Backups
 from ourodb.cluster.metadata.operations import Operation
 from ourodb.cluster.metadata.restore_state import Restores
@@ -72,7 +73,7 @@ class ClusterView:
         seat: the node that runs open transactions. While all serve it is free, and has the last number given.
         all_serve: each node may have a seat of its own.
         seats: those that stand then, by their numbers, ascending.
-        mode_epoch: the entry that last changed ``all_serve``. It is noted only with ``features.CHANGE_LOG``.
+        mode_epoch: the entry that last changed ``all_serve``. It is noted only with ``rule_levels.CHANGE_LOG``.
         timeline: the steps of the clocks.
         standby: set while the cluster is a standby, or a fenced primary.
         last_promotion: how the last one has ended, unless a restore has replaced the data since.
@@ -113,9 +114,14 @@ class ClusterView:
     mode_epoch: int = 0
     last_promotion: Outcome | None = None
 
-    def supports(self, ability: int) -> bool:
-        """Whether the log has recorded that all members have an ability of ``cluster.gossip.features``."""
-        return self.feature_level >= ability
+    def supports(self, level: int) -> bool:
+        """Whether a rule of ``rule_levels`` is in force. Only the code that applies entries asks."""
+        return self.feature_level >= level
+
+    @property
+    def is_migrated(self) -> bool:
+        """Whether the log has reached a level at which this release appends commands and serves clients."""
+        return self.feature_level >= features.OLDEST
 
     def seat_stands(self, number: int) -> bool:
         """If not, the seat has ended, or this view lags."""
@@ -162,7 +168,7 @@ class ClusterView:
 
     def sites(self) -> Sites:
         """The members' data centres and sizes, as far as the feature level lets ranges follow them."""
-        if not self.supports(features.PLACEMENT_RULES):
+        if not self.supports(rule_levels.PLACEMENT_RULES):
             return ALIKE
         coming = {} if self.move is None else self.move.tokens
         return Sites(
@@ -212,7 +218,7 @@ class ClusterView:
     @property
     def ranges_can_move(self) -> bool:
         """Whether the log may move and split ranges: it has recorded that no member is of release 1."""
-        return self.feature_level > features.RELEASE_1
+        return self.supports(rule_levels.RANGE_MOVES)
 
     @property
     def has_user_tables(self) -> bool:

@@ -110,7 +110,7 @@ class Progress:
         """Whether a refusal to build on this index is news, rather than an answer from before the leader went back.
 
         Args:
-            attempt: 0 if the refusal names none, as those of older releases.
+            attempt: 0 if the refusal names none, as that of a heartbeat.
         """
         if index <= self.match:
             return False

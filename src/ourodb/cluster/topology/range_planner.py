@@ -39,7 +39,6 @@ def plan(
     pinned: Mapping[int, Rule] | None = None,
     sites: Sites = ALIKE,
     *,
-    simple_ignores_racks: bool = False,
     long_down: Collection[NodeId] = (),
 ) -> SlicedWork[list[tuple[int, tuple[NodeId, ...]]]]:
     """The ranges that should move, by id, with their target replicas.
@@ -49,7 +48,6 @@ def plan(
         members: that may be replicas.
         live: those of them that can get new replicas now.
         pinned: the rules of the ranges whose keyspace has ``leaders`` or ``spans``, by id.
-        simple_ignores_racks: SimpleStrategy spreads only over hosts, as it did before 0.5.0.
         long_down: members that no range waits for.
     """
     planner = _Planner(ranges, live, long_down, {member.id: member.host for member in members}, sites)
@@ -58,7 +56,7 @@ def plan(
     for number, (replication, _) in rules.items():
         kind = planner.kinds[number] = (replication.strategy, *replication.options.items())
         if kind not in zones:
-            zones[kind] = _zones(replication, members, simple_ignores_racks)
+            zones[kind] = _zones(replication, members)
     for one in ranges:
         for zone in zones[planner.kinds[one.id]]:
             planner.fit(one, zone)
@@ -100,11 +98,11 @@ class _Zone(NamedTuple):
     well_spread: set[frozenset[NodeId]]
 
 
-def _zones(replication: Replication, members: Sequence[Member], simple_ignores_racks: bool) -> list[_Zone]:
+def _zones(replication: Replication, members: Sequence[Member]) -> list[_Zone]:
     zones = []
     for parts in parts_of(replication, members):
         domains = parts.domains
-        if replication.strategy == SIMPLE and not simple_ignores_racks:
+        if replication.strategy == SIMPLE:
             domains = failure_domains(members).by_priority()
         nodes = frozenset(member.id for member in parts.members)
         # A domain that all nodes share decides nothing, and would only cost time.

@@ -1,8 +1,8 @@
 """A node's indexes of changes: one for each table ``WITH cdc = true``, for as long as the option is on.
 
 An index that begins with an empty table names all that the node ever applied there. Any other begins with a gap, and
-enters the expiries of the stored rows before it can be read. That is so after ALTER TABLE, an upgrade, a run of an
-older release, and a restore of the table or of the node.
+enters the expiries of the stored rows before it can be read. That is so after ALTER TABLE, a migration
+(``node.migrations``), and a restore of the table or of the node.
 
 Entries go when they are older than the retention, or when the indexes together take more than their share of the disk.
 The largest indexes give way first. No write ever waits for a reader.
@@ -53,7 +53,7 @@ class ChangeIndexes:
         self._retention_s = config.cdc_retention
         self._percent = config.cdc_disk_percent
         self._indexes: dict[int, tuple[Table, TableUse, ChangeIndex]] = {}
-        self._followed: tuple[Schema, bool] | None = None
+        self._followed: Schema | None = None
         self._building: dict[ChangeIndex, None] = {}
         self._ended: dict[int, None] = {}
         """The incarnations whose entries have yet to be deleted."""
@@ -69,7 +69,7 @@ class ChangeIndexes:
     def __iter__(self) -> Iterator[tuple[Table, ChangeIndex]]:
         return ((table, index) for table, _, index in self._indexes.values())
 
-    def start(self, schema: Schema, is_on: bool, *, is_restored: bool) -> None:
+    def start(self, schema: Schema, *, is_restored: bool) -> None:
         """Go on with the stored indexes, before anything is written. See ``follow``.
 
         Args:
@@ -80,7 +80,7 @@ class ChangeIndexes:
         for key, value in list(self._store.scan(METADATA, CHANGE_INDEX, CHANGE_INDEX + b"\xff" * 5)):
             incarnation = int.from_bytes(key[len(CHANGE_INDEX) :], "big")
             rows = self._rows.known(incarnation) if self._rows.has(incarnation) else None
-            if rows is None or not (is_on and rows.table.options.cdc):
+            if rows is None or not rows.table.options.cdc:
                 self._ended[incarnation] = None
             elif value and not is_restored:
                 note = msgspec.msgpack.decode(value, type=Note)
@@ -89,23 +89,19 @@ class ChangeIndexes:
                 self._attach(rows, index)
             else:
                 self._begin(rows, is_first=False)
-        self.follow(schema, is_on)
+        self.follow(schema)
 
-    def follow(self, schema: Schema, is_on: bool) -> None:
-        """Begin and end indexes, once the tables of a schema are registered.
-
-        Args:
-            is_on: all members keep indexes of changes.
-        """
-        before, self._followed = self._followed, (schema, is_on)
-        if before is not None and before[1] == is_on:
-            _, _, gone, come = changed(before[0], schema)
+    def follow(self, schema: Schema) -> None:
+        """Begin and end indexes, once the tables of a schema are registered."""
+        before, self._followed = self._followed, schema
+        if before is not None:
+            _, _, gone, come = changed(before, schema)
             if not any(table.options.cdc for table in (*gone, *come)):
                 return
         wanted = {
             table.incarnation: self._rows.known(table.incarnation)
             for table in filter(attrgetter("options.cdc"), schema.tables)
-            if is_on and self._rows.has(table.incarnation)
+            if self._rows.has(table.incarnation)
         }
         for incarnation in [one for one in self._indexes if one not in wanted]:
             _, use, index = self._indexes.pop(incarnation)

@@ -32,12 +32,10 @@ NAMES: Final = ("data", "metadata", "log", "hints", "expiry", "past")
 
 FORMAT_KEY: Final = b"store/format"
 """METADATA: the store's format, in decimal digits. A release opens no store above its own ``FORMAT``."""
-FIRST_FORMAT: Final = 1
-RELEASE_4_FORMAT: Final = 2
-RELEASE_5_FORMAT: Final = 3
-RELEASE_6_FORMAT: Final = 4
-FORMAT: Final = 5
-"""All formats have the same keys and rows. A finished upgrade raises the number, to keep older releases out."""
+OLDEST_FORMAT: Final = 6
+"""The format of a new store, and to which ``node.migrations`` raises that of an earlier release."""
+FORMAT: Final = 6
+"""The format after a finished upgrade. All formats have the same keys and rows: the number keeps older releases out."""
 
 PAST_SINCE: Final = b"past-since/"
 """METADATA: prefix + range -> since when its old values are known. Without it, that is the end of the range's log."""

@@ -30,12 +30,12 @@ from ourodb.base import limits
 from ourodb.errors import StoreError
 from ourodb.storage.engine.families import (
     DATA,
-    FIRST_FORMAT,
     FORMAT,
     FORMAT_KEY,
     HINTS,
     LOG,
     NAMES,
+    OLDEST_FORMAT,
     PAST,
 )
 from ourodb.storage.engine.recovery import TORN, damage_error, in_use_error, prepare_recovery
@@ -125,7 +125,7 @@ def check_format(path: Path, column: Any) -> None:
     """Refuse the store of a later release; ``column`` is METADATA."""
     found = column.get(FORMAT_KEY)
     if found is None:
-        column.put(FORMAT_KEY, str(FIRST_FORMAT).encode())
+        column.put(FORMAT_KEY, str(OLDEST_FORMAT).encode())
     elif not found.isdigit() or int(found) > FORMAT:
         raise StoreError(
             f"{path} has the store format {found.decode('ascii', 'replace')}, this version of OuroDB reads"

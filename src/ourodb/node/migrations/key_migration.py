@@ -1,6 +1,6 @@
-"""Reads the keys that release 1 wrote before a user type gained fields.
+"""Reads the keys that 0.1.0 wrote before a user type gained fields.
 
-Release 1 encoded every field that a user type had when it wrote a key, so it couldn't read its own earlier keys after
+0.1.0 encoded every field that a user type had when it wrote a key, so it couldn't read its own earlier keys after
 an ALTER TYPE ... ADD. The rows are still there: such a key is one of the same table with fewer fields in its types.
 ``Respelling`` decodes it as that, and returns the key that the table uses for the record now.
 
@@ -192,7 +192,7 @@ class RestoredKeys:
 
 
 def _plain_spellings(table: Table) -> Iterator[TableKeys]:
-    """The encodings that release 1 may have used for the table's keys, those with the most fields first."""
+    """The encodings that 0.1.0 may have used for the table's keys, those with the most fields first."""
     table = replace(table, key_fields=frozen_map({}))
     fields = fields_in_keys(table)
     for counts in islice(product(*[range(count, 0, -1) for count in fields.values()]), SPELLINGS_MAX):

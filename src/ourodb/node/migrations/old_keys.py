@@ -1,24 +1,24 @@
-"""Rewrites the keys that release 1 left in a store and couldn't read after an ALTER TYPE (see ``respelling``).
+"""Rewrites the keys that 0.1.0 left in a store and couldn't read after an ALTER TYPE (see ``key_migration``).
 
-A node scans its store before it serves. But while nodes of release 1 are members, they send such keys again: by read
-repair, and when a type gains fields in their way (``AddField.keeps_keys``). So once none is left the node scans again,
-in slices between requests, until two scans have found nothing. It then marks the store, and never scans it again. Only
-tables with user types in their keys take any time.
+A node scans its store before it serves (``respell_all``). But the hints and logged batches that 0.1.0 left on any
+member bring such keys again, and so does an old entry of the metadata log that the node applies late
+(``AddField.keeps_keys``). So ``OldKeys`` goes on scanning, in slices between requests, until two scans have found
+nothing after these writes were gone. It then marks the store, and never scans it again. Only tables with user types in
+their keys take any time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from functools import partial
-from typing import Any, Final, cast
+from collections.abc import Callable, Collection, Iterable, Iterator
+from typing import Final, cast
 
 import structlog
 
-from ourodb.base.ports import Scheduler, Store, Timer, Write, value_of
+from ourodb.base.ports import DiskRoom, Scheduler, Store, Timer, Write, value_of
 from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.types import fields_in_keys
 from ourodb.errors import OuroError
-from ourodb.node.compat.release_1.key_migration import Respelling
+from ourodb.node.migrations.key_migration import Respelling
 from ourodb.storage.engine.families import DATA, METADATA
 from ourodb.storage.records.keys import RANGE_TOMBSTONE, position_end
 from ourodb.storage.records.mutation import KeyedRecord, Mutation
@@ -32,53 +32,66 @@ KEYS_SPELLED: Final = b"keys-spelled"
 """In METADATA: the store has no old keys."""
 KEYS_PER_SLICE: Final = 200
 SLICE_GAP_MS: Final = 5
+FIRST_LOOK_MS: Final = 3_000
+"""By then the live members have delivered their first hints."""
 LOOK_EVERY_MS: Final = 15_000
 LOOKS_IN_VAIN: Final = 2
 """After so many scans in a row without an old key the store is marked."""
 
 
 class OldKeys:
-    """Scans one node's store for old keys, as long as there may be any."""
+    """Scans one node's store for old keys, as long as more may arrive."""
 
-    __slots__ = ("_pauses", "_scheduler", "_store", "_timer", "_uses")
+    __slots__ = ("_may_arrive", "_pauses", "_scheduler", "_store", "_timer", "_uses")
 
-    def __init__(self, rows: Rows, scheduler: Scheduler) -> None:
-        rows.on_altered = partial(respell_altered, rows.store)
+    def __init__(self, rows: Rows, scheduler: Scheduler, may_arrive: Callable[[], bool]) -> None:
+        """
+        Args:
+            may_arrive: whether any member may still have hints or logged batches that 0.1.0 has stored.
+        """
+        rows.on_altered = self._on_altered
         self._store = rows.store
         self._uses = rows.registered
         self._scheduler = scheduler
-        self._pauses: Iterator[int] | None = None
+        self._may_arrive = may_arrive
+        self._pauses: Iterator[int] = iter(())
         self._timer: Timer | None = None
 
     def start(self, *, is_alone: bool) -> None:
-        """Scan the whole store, unless it is marked; called before the node serves.
+        """Go on after ``respell_all``, unless the store is marked.
 
         Args:
-            is_alone: there is no other node that could send more.
+            is_alone: there is no other node whose writes could be on their way.
         """
         if _is_marked(self._store):
             return
-        for table, use in self._uses():
-            respell(self._store, table, use)
-        if is_alone:
+        if is_alone and not self._may_arrive():
             self._store.apply(((METADATA, KEYS_SPELLED, b"\x01"),))
-
-    def follow(self, all_are_new: bool) -> None:
-        """Scan while no member is of release 1; called each round of gossip."""
-        if not all_are_new:
-            self.stop()
-            self._pauses = None
-        elif self._pauses is None:
-            self._pauses = iter(()) if _is_marked(self._store) else self._scan_until_clean()
-            self._resume()
+        else:
+            self._begin_scans()
 
     def stop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
+    def _on_altered(self, before: Table, table: Table, use: TableUse) -> None:
+        """Scan an altered table, if its keys now encode another number of a type's fields."""
+        fields = fields_in_keys(before)
+        if any(fields.get(name, count) != count for name, count in fields_in_keys(table).items()):
+            try:
+                self._store.apply(((METADATA, KEYS_SPELLED, None),))
+                respell(self._store, table, use)
+            except OuroError as error:
+                log.error("keys from before a type gained fields stay", table=table.name, reason=str(error))
+            self._begin_scans()
+
+    def _begin_scans(self) -> None:
+        self.stop()
+        self._pauses = self._scan_until_clean()
+        self._timer = self._scheduler.after(FIRST_LOOK_MS, self._resume)
+
     def _resume(self) -> None:
-        assert self._pauses is not None
         pause_ms = next(self._pauses, None)
         self._timer = None if pause_ms is None else self._scheduler.after(pause_ms, self._resume)
 
@@ -87,12 +100,12 @@ class OldKeys:
         in_vain = 0
         while True:
             try:
+                is_clean = not self._may_arrive()
                 for table, use in list(self._uses()):
                     for count in respelled(self._store, table, use):
-                        if count:
-                            in_vain = -1
+                        is_clean = is_clean and not count
                         yield SLICE_GAP_MS
-                in_vain += 1
+                in_vain = in_vain + 1 if is_clean else 0
                 if in_vain >= LOOKS_IN_VAIN:
                     self._store.apply(((METADATA, KEYS_SPELLED, b"\x01"),))
                     return
@@ -101,15 +114,11 @@ class OldKeys:
             yield LOOK_EVERY_MS
 
 
-def respell_altered(store: Store, before: Table, table: Table, use: TableUse) -> None:
-    """Scan an altered table, if its keys now encode another number of a type's fields."""
-    fields = fields_in_keys(before)
-    if any(fields.get(name, count) != count for name, count in fields_in_keys(table).items()):
-        try:
-            store.apply(((METADATA, KEYS_SPELLED, None),))
+def respell_all(store: Store, tables: Iterable[tuple[Table, TableUse]]) -> None:
+    """Move the records of all tables to their current keys, unless the store is marked."""
+    if not _is_marked(store):
+        for table, use in tables:
             respell(store, table, use)
-        except OuroError as error:
-            log.error("keys from before a type gained fields stay", table=table.name, reason=str(error))
 
 
 def respell(store: Store, table: Table, use: TableUse) -> None:
@@ -155,7 +164,7 @@ def _respell_some(
     depend on each other, so they are changed in one slice.
     """
     found: dict[bytes, list[KeyedRecord]] = {}
-    old: list[Write] = []
+    old: dict[bytes, None] = {}
     following = None
     for count, (key, record) in enumerate(_records(store, use, start)):
         at = position_end(key)
@@ -166,18 +175,16 @@ def _respell_some(
         if write is None:
             log.warning("a key that can't be read", keyspace=table.keyspace, table=table.name, key=key.hex())
         elif write != (key[at:], record):
-            old.append((DATA, key, None))
+            old[key] = None
             writes = found.setdefault(key[4:at], [])
             if not _is_void(write):
                 writes.append(write)
     if old:
-        # Delete first: else a new range tombstone would be cut where an old one seems to lie.
-        store.apply(old)
         # With 0 as the time of both the mutation and its arrival, a tombstone keeps its deletion time.
         mutations = [
             (use, Mutation(table.incarnation, position, writes, 0)) for position, writes in found.items()
         ]
-        apply_all(cast(Store, _Scanned(store)), mutations, 0)
+        apply_all(cast(Store, _WithoutOld(store, old)), mutations, 0)
         store.settle()
     return following, len(old)
 
@@ -197,16 +204,33 @@ def _is_marked(store: Store) -> bool:
     return value_of(store, METADATA, KEYS_SPELLED) is not None
 
 
-class _Scanned:
-    """A store whose ``get`` never answers LATER, because the scan can't wait."""
+class _WithoutOld:
+    """A store as it will be once some old keys are deleted, which its one write does.
 
-    def __init__(self, store: Store) -> None:
+    A new range tombstone would be cut where an old one seems to lie. Yet the old keys can't be deleted first: a scan
+    writes what is pending, and a kill or a full disk would then leave the records under neither key.
+
+    Its ``get`` never answers LATER, because the scan can't wait.
+    """
+
+    space = DiskRoom.AMPLE
+    """So that a full disk fails the write, which then takes nothing from the reserve."""
+
+    def __init__(self, store: Store, old: Collection[bytes]) -> None:
         self._store = store
-        self.apply: Callable[[Iterable[Write]], None] = store.apply
-        self.scan: Callable[..., Any] = store.scan
+        self._old = old
+
+    def apply(self, writes: Iterable[Write]) -> None:
+        self._store.apply([*((DATA, key, None) for key in self._old), *writes])
+
+    def scan(
+        self, family: int, start: bytes, end: bytes, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        pairs = self._store.scan(family, start, end, reverse=reverse)
+        return (pair for pair in pairs if family != DATA or pair[0] not in self._old)
 
     def get(self, family: int, key: bytes) -> bytes | None:
-        return value_of(self._store, family, key)
+        return None if family == DATA and key in self._old else value_of(self._store, family, key)
 
     def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None]:
         return [self.get(family, key) for key in keys]
