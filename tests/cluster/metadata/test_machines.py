@@ -210,9 +210,9 @@ def test_processes_that_are_started_by_hand_each_name_their_own_member() -> None
     assert cluster.hosts_of_members() == ["db1", "db2", "new", "new"]
 
 
-@pytest.mark.parametrize("way", ["cancel", "remove", "death", "cancel while held"])
+@pytest.mark.parametrize("way", ["cancel", "remove", "death"])
 def test_a_replacement_can_be_ended_and_another_can_follow(way: str) -> None:
-    cluster = Cluster([2, 1, 2], [LED], is_held="held" in way)
+    cluster = Cluster([2, 1, 2], [LED])
     gone = cluster.switch_off(cluster.hosts[2])
     first = cluster.start("new", "10.1.0.3", 2, take_back="on")
     newcomers, outcomes = cluster.copying(first), []

@@ -349,23 +349,8 @@ def test_a_start_with_a_dead_battery_is_corrected_at_once() -> None:
     assert cluster.as_of(time_us) == value
 
 
-def test_nodes_that_hold_no_steps_follow_them_and_refuse_the_times() -> None:
-    cluster = Cluster(holds_steps=False)
-    cluster.step(DAY_S)
-    cluster.run_for(7)
-    assert cluster.errors_s() == [DAY_S] * 3
-    _, during_us = cluster.write()
-    cluster.run_for(12)
-    cluster.step(-DAY_S)
-    cluster.run_for(9)
-    assert [cluster.as_of(during_us), cluster.as_of(cluster.write()[1])] == [None, None]
-    assert "recovery to a time is refused" in warnings_of_lead(cluster.node(0))[0]
-    assert cluster.node(0).view.timeline.count == 0
-
-
-@pytest.mark.parametrize("holds_steps", [False, True])
-def test_a_backup_from_next_year_restores(holds_steps: bool) -> None:
-    source, target = Cluster(1), Cluster(1, holds_steps=holds_steps)
+def test_a_backup_from_next_year_restores() -> None:
+    source, target = Cluster(1), Cluster(1)
     source.restart_all(YEAR_S)
     committed_us = source.connect().commit({key(1): b"saved"})
     source.run_for(1)

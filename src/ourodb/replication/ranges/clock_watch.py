@@ -52,14 +52,14 @@ class ClockWatch:
         self._ahead_ns = 0
         """The monotonic time of the first of the ticks in a row that have found the timestamps ahead."""
         self._was_ahead = self._was_holding = self._is_submitting = False
+        if is_on:
+            time.may_hold = True
+            time.tick()
         self.view_changed(metadata.view)
 
     def view_changed(self, view: ClusterView) -> None:
         """Call this before any timestamp is given under the view: its timeline fits only the time after the step."""
         self._view, timeline = view, view.timeline
-        if self._is_on and not self._time.may_hold:
-            self._time.may_hold = True
-            self._time.tick()
         if timeline.count > self._time.steps_known:
             self._time.follow(timeline.count, timeline.steps[-1].by_us)
             self._was_ahead, self._level_us = False, min(self._level_us, self._time.wall_us())
@@ -136,7 +136,7 @@ class ClockWatch:
         if not was_ahead:
             self._ahead_ns = uptime_ns
         self._note_level()
-        if not time.may_hold or self._is_submitting:
+        if self._is_submitting:
             return
         # A machine whose hypervisor has paused it is behind until its next pings. A record of that as a lead would make
         # every node convert the times wrongly, so it waits for them.
@@ -154,12 +154,10 @@ class ClockWatch:
     def _note_level(self) -> None:
         """Move ``_level_us`` along, as far as this node can vouch for it.
 
-        It can't while the cluster follows steps without a record, nor while its replicas may still replay their logs.
+        It can't while its replicas may still replay their logs.
         """
         now_us, uptime_ns = self._time.wall_us(), self._time.monotonic_ns()
-        if not self._time.may_hold:
-            self._watching_ns = uptime_ns
-        elif self._was_ahead:
+        if self._was_ahead:
             self._level_us = min(self._level_us, now_us)
         elif uptime_ns - self._watching_ns >= limits.CLOCK_WATCH_MS_MIN * 1_000_000:
             self._level_us = now_us
