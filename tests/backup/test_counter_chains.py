@@ -23,8 +23,8 @@ from ourodb.backup.merge.sender import TableWork, batches
 from ourodb.base import limits
 from ourodb.cql.schema.model import EVENTUAL, GLOBAL, Table
 from ourodb.cql.wire.codes import Consistency
-from ourodb.node.compat.release_3 import local_shards
-from ourodb.node.compat.release_3.local_shards import SAME_TABLE, as_stored
+from ourodb.node.migrations import local_shards
+from ourodb.node.migrations.local_shards import SAME_TABLE, as_stored
 from ourodb.storage.records.counter import merge_shards, surviving, total, with_lasting_names
 from ourodb.storage.records.keys import TableKeys
 from ourodb.storage.records.mutation import MutationBuilder

@@ -32,7 +32,7 @@ from ourodb.backup.targets.target import Target, TargetError, manifest_path
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.base.timeline import NO_STEPS, ClockStep, moment_text
-from ourodb.cluster.gossip.features import CHANGE_LOG
+from ourodb.cluster.gossip.features import RELEASE_7
 from ourodb.cluster.metadata.backups import Backups, ChangeLog, Schedule
 from ourodb.cluster.metadata.change_log import derived_timeline
 from ourodb.cluster.metadata.seat_rules import CREATIONS
@@ -55,7 +55,7 @@ def with_log(view: ClusterView, log: ChangeLog) -> ClusterView:
     return replace(view, backups=Backups(schedule=Schedule("s3://dr/shop", 3600, log=log)))
 
 
-WITHOUT_LOG = changed(changed(begun(CHANGE_LOG), CREATIONS[0], 3), CREATIONS[1], 3)
+WITHOUT_LOG = changed(changed(begun(RELEASE_7), CREATIONS[0], 3), CREATIONS[1], 3)
 TIMELINE = derived_timeline(with_log(WITHOUT_LOG, ChangeLog((1, 1))))
 VIEW = with_log(WITHOUT_LOG, ChangeLog((1, 1), TIMELINE))
 TABLE = VIEW.schema.keyspaces[POSTGRES_KEYSPACE].tables[POSTGRES_TABLE]

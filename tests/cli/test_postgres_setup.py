@@ -10,7 +10,6 @@ import pytest
 
 from ourodb.cli import postgres_setup
 from ourodb.cli.application import run
-from ourodb.cluster.metadata.upgrade import HOLDS, how_to_upgrade
 from ourodb.postgres import programs
 
 
@@ -23,14 +22,6 @@ def test_without_a_terminal_only_yes_fetches(
     assert run(["demo", "--postgres"]) == 2
     assert "--yes fetches it" in capsys.readouterr().err
     assert postgres_setup.obtain_programs(yes=True) == tmp_path
-
-
-def test_nodes_that_hold_an_upgrade_need_no_other() -> None:
-    finish = "finish the held upgrade with `ouro upgrade --finish`"
-    assert how_to_upgrade([f"a:1{HOLDS}"]) == finish
-    assert (
-        how_to_upgrade([f"a:1{HOLDS}", "b:1"]) == f"upgrade b:1 first, or start what is down; then {finish}"
-    )
 
 
 def test_a_restarted_node_is_awaited_although_others_serve(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,7 +15,7 @@ from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.schema.changes import AddField
 from ourodb.cql.types import INT, TEXT, SetType, TupleType, UserType
 from ourodb.cql.wire.codes import Consistency
-from ourodb.node.compat.release_1.old_keys import LOOK_EVERY_MS
+from ourodb.node.migrations.old_keys import LOOK_EVERY_MS
 from ourodb.storage.records.mutation import MutationBuilder
 
 PART = UserType("ks", "part", ("name", "colour"), (TEXT, TEXT), frozen=True)

@@ -122,7 +122,6 @@ class Settings(msgspec.Struct, frozen=True):
     """
 
     cluster_id: UUID
-    all_serve: bool
     has_schedule: bool
     keyspaces: dict[str, dict[str, str]]
 
@@ -131,7 +130,7 @@ def settings_of(view: ClusterView) -> Settings:
     last, keyspaces = view.restores.last, view.schema.keyspaces
     names = [] if last is None else [source.keyspace for source in last.keyspaces]
     options = {name: alterable_options(as_requested(view, name)) for name in names if name in keyspaces}
-    return Settings(view.cluster_id, view.all_serve, view.backups.schedule is not None, options)
+    return Settings(view.cluster_id, view.backups.schedule is not None, options)
 
 
 class State(msgspec.Struct, frozen=True):

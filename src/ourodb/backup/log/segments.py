@@ -60,7 +60,7 @@ class Head(msgspec.Struct, frozen=True):
     timeline: str
     after_us: int
     at_us: int
-    feature_level: int = features.CHANGE_LOG
+    feature_level: int = features.RELEASE_7
     all_serve: bool = False
     postgres_format: int = 0
     seat: int = 0

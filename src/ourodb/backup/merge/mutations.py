@@ -138,7 +138,7 @@ class _Deletions:
                 row_key = key[: self._keys.clustering_end(key, self._suffix_at + 1)]
             except ValueError, IndexError:
                 # A key from before a type gained fields: the receiver converts it
-                # (``node.compat.release_1.key_migration``).
+                # (``node.migrations.key_migration``).
                 return record
             self._begin_row(row_key)
         (column_id,) = _COLUMN.unpack_from(key, len(row_key) + 1)

@@ -16,7 +16,7 @@ The node bounds the mutations in flight and the bytes per loop pass, so that it 
 Request bodies are msgpack for a keyspace (``BringKeyspace``), and for rows
 ``u8 format = 1 | u8 consistency level | u32 CRC-32 of what follows | mutations``. Format 2 is for counters: the
 mutations follow the ``u32`` incarnation of their source, and the node names their shards
-(``node.compat.release_3.local_shards``).
+(``node.migrations.local_shards``).
 """
 
 from __future__ import annotations
@@ -57,8 +57,8 @@ from ourodb.errors import (
     Unavailable,
     WriteFailure,
 )
-from ourodb.node.compat.release_1.key_migration import RestoredKeys
-from ourodb.node.compat.release_3.local_shards import CounterMerge
+from ourodb.node.migrations.key_migration import RestoredKeys
+from ourodb.node.migrations.local_shards import CounterMerge
 from ourodb.replication.ranges.routes import RangeRoute, RangeRoutes
 from ourodb.replication.routes import KeyspaceRoutes
 from ourodb.storage.records.mutation import Mutation, decode_mutation, latest_of

@@ -34,7 +34,7 @@ from ourodb.cql.schema.definitions import definition_of, keyspace_of
 from ourodb.cql.schema.model import Keyspace, Table
 from ourodb.cql.schema.names import qualified
 from ourodb.errors import OuroError
-from ourodb.node.compat.release_3.local_shards import SAME_TABLE
+from ourodb.node.migrations.local_shards import SAME_TABLE
 from ourodb.storage.read.resolve import EVER
 from ourodb.storage.records.keys import TableKeys, token_start
 from ourodb.storage.records.mutation import Mutation

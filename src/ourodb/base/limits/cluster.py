@@ -327,8 +327,8 @@ GOSSIP_DELTA_BYTES_MAX: Final = 32 * KIB
 GOSSIP_STATE_BYTES_MAX: Final = 4 * KIB
 """One node's encoded state."""
 
-GOSSIP_FIELDS_MAX: Final = 32
-"""Fields in one node's state. Released nodes refuse more, so this can't rise; see ``state.CHANGE_LOG``."""
+GOSSIP_FIELDS_MAX: Final = 48
+"""Fields in one node's state."""
 
 GOSSIP_NAME_LENGTH_MAX: Final = 32
 """Characters of a field's name."""
@@ -547,11 +547,9 @@ assert METADATA_PULL_GRACE_MS > 2 * RAFT_HEARTBEAT_MS
 # --- The seat --------------------------------------------------------------------------------------------------------
 
 SEAT_TICK_MS: Final = 250
-"""How often a node that stands for the seat, or has it, checks which members are up."""
+"""How often a node that stands for a seat, or has one, checks which members are up."""
 SEAT_SILENT_MS: Final = 2_000
-"""For how long a node counts the seat's node as down before it takes the seat."""
-SEAT_DEFERRED_MS: Final = 5_000
-"""For how long a node leaves a vacant seat to a better one."""
+"""For how long a node counts another seat's node as down before it ends that seat."""
 SEAT_CUT_OFF_MS: Final = 5_000
 """For how long the seat's node counts most voters as down before it ends its seat, so that clients go elsewhere."""
 SEATS_UNKNOWN_MAX: Final = 1_000

@@ -45,15 +45,8 @@ POSTGRES_FAREWELL_SECONDS: Final = 1
 POSTGRES_SHUTDOWN_SECONDS: Final = 4
 """How long it then waits for the backends to tell their clients, and to exit."""
 
-POSTGRES_CRASHES_MAX: Final = 3
 POSTGRES_CRASH_MS: Final = 600_000
-"""A node hands over at so many crashes within so long a time."""
-
-POSTGRES_SLOW_MS: Final = 15_000
-"""A node hands over once it has counted as slow for so long. A single sign of slowness counts for less."""
-
-POSTGRES_HOLD_DOWN_MS: Final = (600_000, 21_600_000)
-"""The least and the longest time for which such a node isn't chosen again."""
+"""For so long a server's crash shows in the warnings."""
 
 POSTGRES_LOG_LINE_BYTES_MAX: Final = 8 * KIB
 """A longer message of the server's log is cut into pieces, which fit into a pipe also when they are escaped."""

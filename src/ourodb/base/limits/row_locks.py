@@ -153,12 +153,6 @@ ORACLE_CEILING_US: Final = 500_000
 RESOLUTION_DELAY_MS_MAX: Final = 100
 """How long a resolution for which nobody waits may wait for its range's next entry."""
 
-AFFINITY_STEPS: int = 256
-AFFINITY_KEYS_MAX: Final = 32
-"""A range is led by the node that sends it so many more steps of up to so many keys than it gets other requests."""
-AFFINITY_PAUSE_MS: Final = 250
-"""Between a node's transfers for that reason. None begins while a transaction has held a lock there for longer."""
-
 ROW_LOCK_DRAIN_MS: Final = 1_000
 """How long a leader admits no new transactions and waits for the others, if it can't pass its locks on."""
 

@@ -37,7 +37,9 @@ def disagreement(nodes: Sequence[NodePlan], reports: Reports) -> dict[str, str]:
             continue
         up = {member["address"] for member in report["members"] if member["state"] == "UP"}
         unseen = [name for peer, name in names.items() if peer not in up]
-        if unseen:
+        if waits := report.get("waits"):
+            missing[node.name] = waits
+        elif unseen:
             missing[node.name] = f"doesn't see {', '.join(unseen)} yet"
         elif report["epoch"] < newest:
             missing[node.name] = f"is at epoch {report['epoch']} of {newest}"

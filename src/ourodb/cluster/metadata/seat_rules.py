@@ -18,7 +18,7 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip import features
+from ourodb.cluster.metadata import rule_levels
 from ourodb.cluster.metadata.commands import ChooseServers, LeaveSeat, TakeSeat
 from ourodb.cluster.metadata.seat_state import Seat
 from ourodb.cluster.metadata.view import ClusterView
@@ -60,7 +60,7 @@ ONLY_WHOLE: Final = (
 
 def obstacle(view: ClusterView) -> str:
     """Why no node can take a seat now; empty if one can."""
-    if not view.supports(features.POSTGRES):
+    if not view.supports(rule_levels.POSTGRES):
         return UNFINISHED
     run = view.restores.run
     if run is not None and any(source.keyspace == POSTGRES_KEYSPACE for source in run.keyspaces):
@@ -104,7 +104,7 @@ def left(view: ClusterView, command: LeaveSeat) -> ClusterView:
 
 def chosen(view: ClusterView, command: ChooseServers) -> ClusterView:
     """Raises ``InvalidRequest`` while an upgrade is unfinished, and for one server in a standby cluster."""
-    if not view.supports(features.MANY_SERVERS):
+    if not view.supports(rule_levels.MANY_SERVERS):
         raise InvalidRequest(UNFINISHED)
     if view.standby is not None and not command.all_serve:
         raise InvalidRequest(
@@ -128,7 +128,7 @@ def with_all_serving(view: ClusterView) -> ClusterView:
 
 
 def _switched(view: ClusterView) -> ClusterView:
-    mode_epoch = view.epoch + 1 if view.supports(features.CHANGE_LOG) else 0
+    mode_epoch = view.epoch + 1 if view.supports(rule_levels.CHANGE_LOG) else 0
     return replace(ended(view), all_serve=not view.all_serve, mode_epoch=mode_epoch)
 
 

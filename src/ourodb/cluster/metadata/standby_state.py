@@ -1,7 +1,6 @@
 """What the metadata log knows of a standby cluster: one that refuses writes, and replays another's change log.
 
-Snapshots of the view store these classes as they are, so the names of their fields never change. All of it exists only
-with ``features.CHANGE_LOG``.
+Snapshots of the view store these classes as they are, so the names of their fields never change.
 """
 
 from __future__ import annotations

@@ -6,10 +6,8 @@ from ourodb.base.ports import MICROS
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
 from ourodb.postgres.activity_file import COMMANDS, ERRORS, LOOKUPS, OUTCOMES, REFUSALS, WAITS
-from ourodb.postgres.mode import mode_of
 from ourodb.postgres.run_folder import temporary_disk
-from ourodb.postgres.status import LocalServer, candidates
-from ourodb.postgres.successors import is_leaving
+from ourodb.postgres.status import SERVING, LocalServer, candidates, is_leaving
 from ourodb.server.admin.families import Family, Labels, counter, gauge
 
 
@@ -90,10 +88,9 @@ def _transaction_events(node: Member) -> list[Family]:
 
 
 def _servers_down(node: Member) -> Family:
-    """A node that has failed to start a server counts also as a standby, since it couldn't take over."""
-    view, mode = node.view, mode_of(node)
+    view = node.view
     down: dict[Labels, float] = {
-        (str(one.id), one.address): bool(one.problem) or mode.lacks_server(one)
+        (str(one.id), one.address): bool(one.problem) or one.state != SERVING
         for one in candidates(node)
         if one.id in view.members and not is_leaving(node, one.id)
     }

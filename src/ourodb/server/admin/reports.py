@@ -16,7 +16,6 @@ from ourodb.errors import OuroError
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
 from ourodb.postgres.hot_spots import HotSpots, awaited_rows, rising_spaces
-from ourodb.postgres.mode import mode_of
 from ourodb.postgres.range_keys import RangeKeys
 from ourodb.postgres.relations import Relations
 from ourodb.postgres.status import SERVING
@@ -131,7 +130,6 @@ class Reports:
         self._activity.refresh()
         node, report = self._node, self._overview.report(asked)
         if postgres := report.get("postgres"):
-            mode = mode_of(node)
             serving = [one["id"] for one in postgres["candidates"] if one["state"] == SERVING]
             activities = await self._activities() if serving else {}
             postgres |= await self._hot.report(activities)
@@ -141,9 +139,7 @@ class Reports:
                 if activities[id].get("cpu")
             ]
             activities = {id: activities[id] for id in serving if id in activities}
-            postgres |= mode.report_rates(
-                {id: activities[id]["rates"] for id in activities}, postgres["node"]
-            )
+            postgres["servers"] = [{"node": id, **activities[id]["rates"]} for id in sorted(activities)]
             if asked.keyspaces:
                 others = [one for id in activities if id != node.peers.me for one in activities[id]["slow"]]
                 report["slow"] = sorted(report["slow"] + others, key=lambda one: -one["time_us"])

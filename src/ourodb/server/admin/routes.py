@@ -68,7 +68,6 @@ def route_table(
         Route("GET", "/metadata", MONITOR, None, partial(status.metadata_report, node)),
         Route("GET", "/moves", MONITOR, None, partial(status.moves_report, node)),
         Route("GET", "/operations", MONITOR, None, partial(operations.operations_report, node)),
-        Route("GET", "/handover", MONITOR, None, handovers.report),
         Route("GET", "/servers", MONITOR, None, handovers.report_servers),
         Route("GET", "/promote", MONITOR, None, backups.promotions.report),
         Route("GET", "/storage", MONITOR, None, partial(storage.storage_report, node)),

@@ -16,8 +16,8 @@ from ourodb.errors import OuroError
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
 from ourodb.postgres.activity_file import StatementTotal
-from ourodb.postgres.mode import mode_of
 from ourodb.postgres.session_monitor import SessionList
+from ourodb.postgres.status import candidates
 from ourodb.replication.calls import Calls
 from ourodb.server.net.admin import answered
 
@@ -39,7 +39,7 @@ class Sessions:
 
     async def report(self) -> dict[str, Any]:
         """List the oldest transactions first. ``missing`` has the nodes that should serve, and haven't answered."""
-        ids = mode_of(self._node).serving_nodes()
+        ids = sorted(one.id for one in candidates(self._node))
         answers = await asyncio.gather(*map(self._fetch, ids))
         lists = {id: found for id, (found, _) in zip(ids, answers, strict=True) if found is not None}
         sessions = [{"node": id, **one} for id in lists for one in lists[id].sessions]

@@ -42,7 +42,7 @@ def warnings_of_upgrade(node: Member) -> list[str]:
     return held + [
         f"node {id} is refused: it runs an older version, and the upgrade to {__version__} is finished; upgrade it"
         for id in node.foundation.peer_admission.too_old
-        if id in node.view.members
+        if node.upgrade.is_finished
     ]
 
 

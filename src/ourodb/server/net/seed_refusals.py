@@ -19,7 +19,7 @@ from ourodb.cluster.peer.faults import NoTls, PeerFault, Refused, RemoteFault
 from ourodb.errors import ConfigurationProblem, OuroError
 from ourodb.replication.peer_admission import ADDRESS_TAKEN
 
-TAKEN: Final = re.compile(ADDRESS_TAKEN.format(r"(\S+)", r"(\d+)", "is up"))
+TAKEN: Final = re.compile(ADDRESS_TAKEN.format(r"(\S+)", r"(\d+)"))
 TIMEOUT_S: Final = 15.0
 """How long the node waits for the member to be found dead."""
 TLS_TRIES: Final = 3
