@@ -17,6 +17,17 @@ RELEASE_3 = "c15e8f425fd5a0a14dae2a9bf346d46d82f631cb"
 RELEASE_4 = "d9f7fa1647ee20e0b3df435e933529bfaa64fae7"
 RELEASE_5 = "d7cf532069837acc2fd55b487221b3abe1cbfda7"
 RELEASE_6 = "2c83e5a24b77ba33dff1423d4976bbb562daa108"
+RELEASE_7 = "d14c319eb34f452f395dd99fcf5507deffccc19e"
+VERSIONS = {
+    RELEASE_1: "0.1.0",
+    RELEASE_2: "0.2.0",
+    RELEASE_3: "0.2.0",
+    RELEASE_4: "0.3.0",
+    RELEASE_5: "0.4.0",
+    RELEASE_6: "0.5.0",
+    RELEASE_7: "0.6.0",
+}
+"""What each release calls itself, oldest first."""
 PROJECT = Path(__file__).resolve().parents[2]
 UNPACKED = PROJECT / "build" / "released"
 """Tests share the sources, so that Python compiles them once."""

@@ -1,4 +1,4 @@
-"""``ouro`` of older releases, stalled so that a large commit's intents stay unresolved.
+"""``ouro`` of older releases, stalled so that commits' intents stay unresolved.
 
 Each function may import only the packages of its release.
 """
@@ -6,10 +6,13 @@ Each function may import only the packages of its release.
 from __future__ import annotations
 
 import sys
+from pathlib import Path
 
 KEYS_MIN = 3000
 """More than the catalog's own commits have."""
 STALLED = "half of a large commit is resolved"
+NO_FLUSHED, NO_INTENTS = Path("no-flushed"), Path("no-intents")
+"""Files in the nodes' working directory."""
 
 
 def main() -> None:
@@ -47,3 +50,30 @@ def without_resolver() -> None:
 
     IntentResolver._resolve_next = lambda *_: None
     cli.main()
+
+
+def on_demand() -> None:
+    """0.6.0, which resolves no flushed intents while ``NO_FLUSHED`` exists, and no others while ``NO_INTENTS`` does."""
+    from ourodb import cli
+    from ourodb.replication.kv.gateway.commit import Commit
+    from ourodb.replication.kv.replica.intent_resolver import IntentResolver
+    from ourodb.replication.ranges.transactions.recovery import Recovery
+
+    def stall(owner: type, name: str, switch: Path) -> None:
+        method = getattr(owner, name)
+        setattr(owner, name, lambda *given, **named: None if switch.exists() else method(*given, **named))
+
+    for name in ("push", "_resolve_next"):
+        stall(IntentResolver, name, NO_FLUSHED)
+    for owner, name in ((Commit, "_resolve"), (Recovery, "_ask_all"), (Recovery, "ask_for_record")):
+        stall(owner, name, NO_INTENTS)
+    cli.main()
+
+
+def on_demand_and_saving() -> None:
+    """Like ``on_demand``. Its replicas also store the stalled intents and records, as they do to compact a log."""
+    from ourodb.replication.ranges.replica.intents import Intents
+    from ourodb.replication.ranges.replica.row_intents import RowIntents
+
+    Intents.should_save = RowIntents.should_save = property(lambda _: NO_INTENTS.exists())
+    on_demand()

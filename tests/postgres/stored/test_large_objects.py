@@ -1,4 +1,4 @@
-"""The large objects that 0.5.0 has kept in the catalog work through an upgrade, and then move into the store.
+"""The large objects that 0.5.0 has kept in the catalog move into the store after an upgrade.
 
 If this fails, an upgrade loses objects or their rights, or leaves a database with its old limit.
 """
@@ -12,7 +12,7 @@ import psycopg2
 import pytest
 from tests.harness.released import RELEASE_6
 from tests.postgres.catalog.servers import open_store, prefix_of, rows, value
-from tests.postgres.stored.released import released_cluster
+from tests.postgres.stored.released import released_cluster, upgrade
 
 from ourodb.cli.status import format_old_objects
 from ourodb.testing.process import until
@@ -23,11 +23,10 @@ OBJECTS = """
     GRANT SELECT ON LARGE OBJECT 7 TO PUBLIC; COMMENT ON LARGE OBJECT 7 IS 'a logo'
 """
 CHANGES = (
-    "SELECT lo_put(7, 1, 'new'), lo_unlink(8), lo_from_bytea(9, 'held'); ALTER LARGE OBJECT 9 OWNER TO keeper"
+    "SELECT lo_put(7, 1, 'new'), lo_unlink(8), lo_from_bytea(9, 'late'); ALTER LARGE OBJECT 9 OWNER TO keeper"
 )
 ALL = """SELECT oid, md5(lo_get(oid)), lomowner::regrole::text, lomacl::text, obj_description(oid, 'pg_largeobject')
     FROM pg_largeobject_metadata WHERE oid NOT IN (SELECT body FROM events) ORDER BY oid"""
-OVERFLOW = "SELECT count(lo_create(0)) FROM generate_series(1, 65536)"
 PIECES = """SELECT loid, pageno FROM pg_largeobject, generate_series(0, 99) n
     WHERE loid NOT IN (SELECT body FROM events)
     AND ctid >= format('(%s,0)', n)::tid AND ctid < format('(%s,0)', n + 1)::tid ORDER BY 1, 2"""
@@ -36,14 +35,6 @@ KEPT = "SELECT objid, deptype FROM pg_shdepend WHERE refobjid = 'keeper'::regrol
 SHARED_ROWS = (
     "SELECT count(*) FROM pg_shdepend TABLESAMPLE SYSTEM (100) WHERE classid = 'pg_largeobject'::regclass"
 )
-
-
-def restart(ring, node, *, is_released):
-    assert node.stop() == 0
-    node.is_released = is_released
-    node.extra_options = () if is_released else ("--upgrade=hold",)
-    node.start()
-    ring.wait_until_all_up()
 
 
 def advice(ring):
@@ -61,7 +52,7 @@ def write_events(session, over):
     return count
 
 
-def test_objects_work_through_the_upgrade_and_move_under_writers(plain_url, connect):
+def test_objects_move_under_writers(plain_url, connect):
     plain = connect(plain_url)
     with released_cluster(3, release=RELEASE_6) as ring:
         ring.let_all_serve()
@@ -77,26 +68,17 @@ def test_objects_work_through_the_upgrade_and_move_under_writers(plain_url, conn
         for each in (plain, session(0)):
             rows(each, "CREATE ROLE keeper; CREATE TABLE events (body oid)")
             rows(each, f"SET ROLE keeper; {OBJECTS}; RESET ROLE")
-        restart(ring, ring.nodes[0], is_released=False)
-        for each in (plain, session(0)):
             rows(each, CHANGES)
         expected, pieces, kept = rows(plain, ALL), rows(plain, PIECES), rows(plain, KEPT)
-        assert [rows(session(0), query) for query in (PIECES, KEPT)] == [pieces, kept]
-        assert rows(session(1), ALL) == expected
-        for node in ring.nodes[1:]:
-            restart(ring, node, is_released=False)
-        listed, remedy = until(lambda: advice(ring), pause_s=0.2)
-        assert listed.endswith(": postgres")
-        assert remedy.startswith("Once the upgrade is finished, connect")
-        reader, last, over = session(2), session(2), threading.Event()
-        with pytest.raises(psycopg2.errors.ProgramLimitExceeded, match="limit of 128 MiB"):
-            rows(last, OVERFLOW)
-        rows(reader, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT lo_open(7, x'40000'::int)")
+        assert value(session(2), SHARED_ROWS) > 0
+        for node in ring.nodes:
+            assert node.stop() == 0
+        upgrade(ring)
+        last, over = session(2), threading.Event()
+        assert rows(last, ALL) == expected
         with ThreadPoolExecutor() as pool:
             writers = [pool.submit(write_events, session(node), over) for node in range(2)]
             try:
-                until(lambda: len(ring.nodes[0].status("/upgrade")["held_by"]) == 3)
-                assert ring.nodes[0].status("/upgrade", {"finish": True})["is_finished"]
                 until(lambda: value(last, SHARED_ROWS) == 0, ring.nodes[0].last_words, pause_s=0.2)
             finally:
                 over.set()
@@ -105,9 +87,6 @@ def test_objects_work_through_the_upgrade_and_move_under_writers(plain_url, conn
         assert value(last, "SELECT count(*) FROM events WHERE lo_get(body) = 'event'") == written
         assert [rows(session(node), ALL) for node in range(3)] == [expected] * 3
         assert [rows(last, query) for query in (PIECES, KEPT)] == [pieces, kept]
-        assert bytes(value(reader, "SELECT loread(0, 5)")) == b"lnewl"
-        with pytest.raises(psycopg2.errors.SerializationFailure, match="migrated"):
-            rows(reader, "SELECT lo_create(0)")
         with pytest.raises(psycopg2.errors.DependentObjectsStillExist, match="owner of large object 7"):
             rows(last, "DROP ROLE keeper")
         pages = prefix_of(last)[:-1] + b"r" + (2613).to_bytes(4)

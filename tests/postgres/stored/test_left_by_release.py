@@ -9,7 +9,6 @@ import re
 import time
 from datetime import UTC, datetime
 
-import pytest
 from tests.backup.commands import answer, home, ouro_here
 from tests.postgres.faults.run import split_table
 from tests.postgres.stored import stalling
@@ -54,8 +53,7 @@ def assert_rows_can_change(ring, rows: dict[int, int]) -> None:
     assert_rows(ring, {id: v + 1 for id, v in rows.items()})
 
 
-@pytest.mark.parametrize("mode", ["finish", "hold"])
-def test_a_half_resolved_commit_is_whole_after_the_upgrade(postgres_programs, mode):
+def test_a_half_resolved_commit_is_whole_after_the_upgrade(postgres_programs):
     with released_cluster(1, entry=f"{stalling.__name__}:main") as ring:
         (node,) = ring.nodes
         create_tables(ring)
@@ -63,7 +61,7 @@ def test_a_half_resolved_commit_is_whole_after_the_upgrade(postgres_programs, mo
         stall = until(lambda: re.search(rf"{stalling.STALLED}: (\d+) of (\d+)", node.log), node.last_words)
         assert int(stall[2]) - int(stall[1]) > 3 * ROWS, "the last table has all its intents"
         node.kill()
-        upgrade(ring, f"--upgrade={mode}")
+        upgrade(ring)
         assert_rows(ring, CHANGED)
         assert_rows_can_change(ring, CHANGED)
 

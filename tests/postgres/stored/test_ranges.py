@@ -38,31 +38,23 @@ def assert_sound(ring, connect, table: str):
     return session
 
 
-def test_old_ranges_work_in_both_releases_until_they_are_rebuilt(postgres_programs, connect):
+def test_old_ranges_work_until_they_are_rebuilt(postgres_programs, connect):
     with released_cluster(1, release=RELEASE_6) as ring:
         (node,) = ring.nodes
         ring.psql(
             "CREATE TYPE hosts AS RANGE (subtype = inet)", TABLE.format("old"), FILL.format("old", 1, ROWS)
         )
         node.stop()
-        upgrade(ring, "--upgrade=hold")
-        ring.psql(TABLE.format("held"), FILL.format("held", 1, ROWS))
-        for is_released in (True, False):
-            for table in ("old", "held"):
-                assert_sound(ring, connect, table)
-            node.stop()
-            node.is_released, node.extra_options = is_released, ()
-            ring.start()
-        until(lambda: node.status("/upgrade")["is_finished"], seconds=TIMEOUT_S)
+        upgrade(ring)
         session = assert_sound(ring, connect, "old")
         queries = [f"SELECT n FROM old WHERE {condition}" for condition in SEARCHES]
         assert "old_cards" in plan_of(session, queries[0])
         assert min(keys_read(session, query) for query in queries) >= ROWS
         names = ("cards", "valid", "span", "net")
-        assert status(ring)[0] == {f"{table}_{name}" for table in ("old", "held") for name in names}
-        assert "`REINDEX INDEX public.held_span` converts one, and locks its table" in status(ring)[1]
+        assert status(ring)[0] == {f"old_{name}" for name in names}
+        assert "`REINDEX INDEX public.old_span` converts one, and locks its table" in status(ring)[1]
         for rebuilt in ("CONCURRENTLY old_cards", "CONCURRENTLY old_valid", "old_span", "old_net"):
             run(session, f"REINDEX INDEX {rebuilt}")
         assert max(keys_read(session, query) for query in queries) < ROWS / 4
-        until(lambda: status(ring)[0] == {f"held_{name}" for name in names}, seconds=TIMEOUT_S)
+        until(lambda: status(ring)[0] == set(), seconds=TIMEOUT_S)
         assert_sound(ring, connect, "old")

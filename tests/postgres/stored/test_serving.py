@@ -71,7 +71,7 @@ def test_the_backup_has_its_end_and_an_earlier_moment(plain_url, tmp_path):
         def check_restore(*options: str) -> None:
             target = str(tmp_path / "target")
             report = answer(ouro_here("restore", target, *home(ring), *options, "--replace", "--json"))
-            assert [step["command"] for step in report["next_steps"]] == ["ouro servers all"]
+            assert report["next_steps"] == []
             ring.wait_for_postgres()
             assert_whole(ring, ring.postgres_url("shop"), plain_url)
 

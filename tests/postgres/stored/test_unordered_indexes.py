@@ -75,14 +75,11 @@ def test_stored_keys_work_and_each_rebuild_gives_them_order(postgres_programs, c
             run(session, f"CREATE TABLE {table} (k {kind} PRIMARY KEY {mode}, v {kind} UNIQUE {mode})")
             run(session, fill(table, 1, 20))
         ring.nodes[0].stop()
-        upgrade(ring, "--upgrade=hold")
+        upgrade(ring)
         session = connect(ring.postgres_url())
-        assert outcome(session, "REINDEX INDEX CONCURRENTLY libc_deferred_pkey") == "0A000"
-        until(lambda: ring.nodes[0].status("/upgrade")["held_by"])
-        assert ring.nodes[0].status("/upgrade", {"finish": True})["is_finished"]
         run(session, "SET enable_sort = off; SET enable_seqscan = off")
-        probe = "DROP TABLE IF EXISTS probe; CREATE TABLE probe (k inet PRIMARY KEY, v int UNIQUE)"
-        until(lambda: run(session, probe) and has_order(session, "probe"), seconds=TIMEOUT_S)
+        run(session, "CREATE TABLE probe (k inet PRIMARY KEY, v int UNIQUE)")
+        assert has_order(session, "probe")
         assert run(session, "SELECT p FROM jobs ORDER BY p") == [("new",), ("done",)]
         assert "Sort" not in plan_of(session, "TABLE jobs ORDER BY p")
         unique = {f"{table}_v_key" for table in TABLES if not table.startswith("libc")}

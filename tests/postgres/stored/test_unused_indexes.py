@@ -67,7 +67,6 @@ def test_the_status_lists_what_a_rebuild_would_put_to_use(postgres_programs, con
         old, exact = unused_by_warning(session), run(session, SEARCH.format(3))
         ring.nodes[0].stop()
         upgrade(ring)
-        until(lambda: "Once the upgrade" not in status(ring)[1], seconds=TIMEOUT_S)
         session = connect(ring.postgres_url())
         run(session, "BEGIN; CREATE SCHEMA new; SET LOCAL search_path = new, public")
         gaining = old - unused_by_warning(session)

@@ -1,6 +1,6 @@
 """Make what release 3 leaves behind: a data folder with a snapshot, a backup, and a follower's position.
 
-python -m tests.node.compat.release_3.make
+python -m tests.node.migrations.release_3.make
 
 The node and the commands run from the released sources, which git has.
 """
@@ -18,8 +18,8 @@ from pathlib import Path
 from tests.harness.nodes import NodeProcess
 from tests.harness.released import RELEASE_3, sources
 from tests.harness.ring import connect_to
-from tests.node.compat.backups.make import AFTER, BEFORE, MOMENT, ONE_REPLICA
-from tests.node.compat.released.make import LEFT_OUT, write_rows
+from tests.node.migrations.backups.make import AFTER, BEFORE, MOMENT, ONE_REPLICA
+from tests.node.migrations.released.make import LEFT_OUT, write_rows
 
 from ourodb.backup.contents.moments import moment_text
 

@@ -1,7 +1,6 @@
-"""An older release and this one apply the same metadata log alike, at every feature level that their log can have.
+"""Each release and today's code apply the same metadata log alike, at every feature level that a stored log can have.
 
-If this fails, nodes of a ring that is being upgraded disagree on members or ranges, or an upgraded node reads another
-cluster out of its log than it was part of.
+If this fails, an upgraded node reads another cluster out of its log than it was part of.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from random import Random
 
 import pytest
 from tests.cluster.metadata.changes import CLUSTER, keyspace, newcomer, schema_change, table, with_leaders
-from tests.harness.released import RELEASE_2, RELEASE_3, RELEASE_4, RELEASE_5, RELEASE_6, sources
+from tests.harness.released import RELEASE_2, RELEASE_3, RELEASE_4, RELEASE_5, RELEASE_6, RELEASE_7, sources
 
 from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata import commands
@@ -32,10 +31,11 @@ LOGS = 30
 ENTRIES = 40
 SHARED = {
     features.RELEASE_2: [features.RELEASE_2],
-    features.RELEASE_3: [features.RELEASE_3, features.NEWEST],
-    features.RELEASE_4: [features.RELEASE_4, features.NEWEST],
-    features.RELEASE_5: [features.RELEASE_5, features.NEWEST],
-    features.RELEASE_6: [features.RELEASE_6, features.NEWEST],
+    features.RELEASE_3: [features.RELEASE_3, features.RELEASE_7],
+    features.RELEASE_4: [features.RELEASE_4, features.RELEASE_7],
+    features.RELEASE_5: [features.RELEASE_5, features.RELEASE_7],
+    features.RELEASE_6: [features.RELEASE_6, features.RELEASE_7],
+    features.RELEASE_7: [features.RELEASE_7],
 }
 """The levels that a log may reach before a node of the older release joins."""
 
@@ -65,7 +65,7 @@ for log in sys.stdin:
 def draw(random: Random, view: ClusterView, older: int) -> commands.Command:
     """A command that release 2 knows; it may well be refused."""
     member = random.choice(list(view.members.values()))
-    level = random.choice([features.RELEASE_1, older, features.NEWEST])
+    level = random.choice([features.RELEASE_1, older, features.RELEASE_7])
     factor = {"replication_factor": str(random.randint(1, 3))}
     choices: list[commands.Command] = [
         commands.AddMember(newcomer(view.next_node, knows=level)),
@@ -132,8 +132,9 @@ def views(logs: str, **environment: str) -> list[str]:
         (RELEASE_4, features.RELEASE_4),
         (RELEASE_5, features.RELEASE_5),
         (RELEASE_6, features.RELEASE_6),
+        (RELEASE_7, features.RELEASE_7),
     ],
-    ids=["release_2", "release_3", "release_4", "release_5", "release_6"],
+    ids=["release_2", "release_3", "release_4", "release_5", "release_6", "release_7"],
 )
 def test_the_same_entries_give_the_same_views(release: str, older: int, tmp_path: Path) -> None:
     logs = "\n".join(log_of(seed, older) for seed in range(LOGS))

@@ -1,7 +1,6 @@
-"""A ring of release 2 or 3 is upgraded node by node while payments and transfers go on, and then grows.
+"""A ring of release 2 or 3 is stopped and upgraded, and then grows.
 
-If this fails, an upgrade stops clients of keyspaces with leaders, nodes of the two releases don't understand each
-other, or something that the older stored is lost: ranges, indexes, views, roles, functions or history.
+If this fails, something that the release stored is lost: ranges, indexes, views, roles, functions or history.
 """
 
 from __future__ import annotations
@@ -19,22 +18,20 @@ from tests.harness.moving import MOVE_SECONDS_MAX
 from tests.harness.nodes import NodeProcess
 from tests.harness.released import RELEASE_2, RELEASE_3, sources
 from tests.harness.ring import Ring, connect, connect_to, eventually
-from tests.node.compat.purses import (
+from tests.node.migrations.purses import (
     CENTS,
     OPTIONS,
     PURSES,
     ROWS,
     STORED,
-    Transfers,
     rows,
     split,
+    stop_and_upgrade,
     use_everything,
 )
 from tests.replication.ranges.payers import is_settled, open_bank
 
 pytestmark = pytest.mark.slow
-
-PAYERS = 2
 
 
 def check_role(node: NodeProcess) -> None:
@@ -51,9 +48,7 @@ def check_role(node: NodeProcess) -> None:
 
 
 @pytest.mark.parametrize("release", [RELEASE_2, RELEASE_3], ids=["release_2", "release_3"])
-def test_ring_with_leaders_is_upgraded_under_load(
-    release: str, make_ring: Callable[..., Ring], tmp_path: Path
-) -> None:
+def test_ring_with_leaders_is_upgraded(release: str, make_ring: Callable[..., Ring], tmp_path: Path) -> None:
     released = {"PYTHONPATH": str(sources(tmp_path / "released", release))}
     ring = make_ring(4, options=OPTIONS, environment=lambda number: released if number < 4 else {})
     fourth = ring.nodes.pop()
@@ -61,7 +56,7 @@ def test_ring_with_leaders_is_upgraded_under_load(
     first = ring.start().nodes[0]
     session = connect(ring.nodes, auth_provider=PlainTextAuthProvider("teller", "pw"))
     try:
-        payers = open_bank(session, ROWS)[:PAYERS]
+        open_bank(session, ROWS)
         for statement in STORED:
             rows(session, statement, Level.ALL)
         (written_us,) = session.execute("SELECT writetime(color) FROM bank.items WHERE id = -1").one()
@@ -69,42 +64,21 @@ def test_ring_with_leaders_is_upgraded_under_load(
         eventually(lambda: time.time() * 1000 > moment_ms + 2, "the millisecond is over")
         session.execute("UPDATE bank.items SET color = 'new' WHERE id = -1")
         split(first, "-8000000000000000000", {1, 2, 3})
+        use_everything(first, 1, moment_ms)
+        session.cluster.shutdown()
 
-        transfers = Transfers(session)
-        clients = [*payers, transfers]
-        for client in clients:
-            client.start()
-        try:
-            step = 0
-            for index, node in enumerate(ring.nodes):
-                assert node.stop() == 0
-                node.environment = {}
-                node.start()
-                ring.wait_until_whole()
-                # The node that was just upgraded, and one that is still to come.
-                for coordinator in ring.nodes[index : index + 2]:
-                    step += 1
-                    use_everything(coordinator, step, moment_ms)
-            fourth.start()
-            eventually(
-                lambda: is_settled(first, {1, 2, 3, 4}), "the fourth node has copies", MOVE_SECONDS_MAX
-            )
-            split(first, "-9000000000000000000", {1, 2, 3, 4})
-            eventually(
-                lambda: sum(payer.paid for payer in payers) > 100 and len(transfers.totals) > 10, "load"
-            )
-        finally:
-            for client in clients:
-                client.stop()
-            for client in clients:
-                client.join()
-        assert [problem for client in clients for problem in client.problems] == []
-        assert set(transfers.totals) == {PURSES * CENTS}
+        stop_and_upgrade(ring)
+        eventually(lambda: is_settled(first, {1, 2, 3}), "all ranges are led", MOVE_SECONDS_MAX)
+        for step, coordinator in enumerate(ring.nodes, 2):
+            use_everything(coordinator, step, moment_ms)
+        fourth.start()
+        eventually(lambda: is_settled(first, {1, 2, 3, 4}), "the fourth node has copies", MOVE_SECONDS_MAX)
+        split(first, "-9000000000000000000", {1, 2, 3, 4})
+        session = connect_to(first)
+        assert rows(session, "SELECT sum(cents) FROM bank.purses") == [(PURSES * CENTS,)]
         assert rows(session, "SELECT count(*) FROM bank.accounts") == [(ROWS,)]
         check_role(fourth)
-        own = connect_to(first)
-        assert rows(own, "SELECT shop.twice(id) FROM shop.items WHERE id = 2") == [(4,)]
-        own.cluster.shutdown()
+        assert rows(session, "SELECT shop.twice(id) FROM shop.items WHERE id = 2") == [(4,)]
     finally:
         session.cluster.shutdown()
         if fourth.alive():

@@ -1,17 +1,14 @@
-"""Snapshots across releases. If this fails, an operator has no way back after an upgrade."""
+"""Snapshots across releases. If this fails, an upgrade makes an operator's snapshots useless."""
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 from cassandra.cluster import Cluster
 from tests.backup.commands import ouro_here
 from tests.harness.nodes import NodeProcess
-from tests.harness.released import RELEASE_1, RELEASE_2, RELEASE_3, RELEASE_4, RELEASE_5, RELEASE_6, sources
+from tests.harness.released import VERSIONS, sources
 
 from ourodb.client.admin import call
 
@@ -41,14 +38,11 @@ def take(node: NodeProcess) -> str:
     return call(admin(node), "/snapshot", {"name": "s"}, timeout_s=120)["path"]
 
 
-@pytest.mark.parametrize(
-    "release", [RELEASE_1, RELEASE_2, RELEASE_3, RELEASE_4, RELEASE_5, RELEASE_6], ids=list("123456")
-)
+@pytest.mark.parametrize("release", VERSIONS, ids=list("1234567"))
 def test_a_released_snapshot_restores(release: str, tmp_path: Path) -> None:
-    """As a node and as rows. While the upgrade is held, the releases from 3 on also restore a snapshot of this one."""
+    """As a node and as rows."""
     released = {"PYTHONPATH": str(sources(tmp_path / "released", release))}
-    old, back = (NodeProcess(tmp_path / name, environment=released) for name in ("old", "back"))
-    new = NodeProcess(tmp_path / "new", *["--upgrade", "hold"] * (release not in (RELEASE_1, RELEASE_2)))
+    old, new = NodeProcess(tmp_path / "old", environment=released), NodeProcess(tmp_path / "new")
     try:
         execute(old.start(), *SHOP)
         made = take(old)
@@ -58,13 +52,6 @@ def test_a_released_snapshot_restores(release: str, tmp_path: Path) -> None:
         merged = ouro_here("restore", made, "--into", admin(new), "--keyspace", "shop=again")
         assert merged.returncode == 0, merged.stderr
         assert execute(new, "SELECT c FROM again.t") == [0, 1]
-        if release not in (RELEASE_1, RELEASE_2):
-            restore = [sys.executable, "-m", "ourodb.cli", "restore", take(new)]
-            new.kill()
-            subprocess.run([*restore, "--data", back.data], env=os.environ | released, check=True)
-            rows = ["--into", admin(back.start()), "--keyspace", "again=third"]
-            subprocess.run([*restore, *rows], env=os.environ | released, check=True)
-            assert execute(back, "SELECT c FROM again.t") == execute(back, "SELECT c FROM third.t") == [0, 1]
     finally:
-        for node in (old, new, back):
+        for node in (old, new):
             node.kill()

@@ -10,10 +10,10 @@ from tests.backup.commands import answer, ouro_here
 from tests.goldens import script
 from tests.harness.released import unpack
 from tests.harness.ring import connect_to, eventually
-from tests.node.compat.backups.make import MOMENT
-from tests.node.compat.release_3.make import ARCHIVE, KEYSPACES, follow
-from tests.node.compat.released.make import HERE as RELEASED
-from tests.node.compat.released.make import KEYSPACE
+from tests.node.migrations.backups.make import MOMENT
+from tests.node.migrations.release_3.make import ARCHIVE, KEYSPACES, follow
+from tests.node.migrations.released.make import HERE as RELEASED
+from tests.node.migrations.released.make import KEYSPACE
 
 pytestmark = pytest.mark.slow
 

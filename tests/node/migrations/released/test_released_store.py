@@ -8,7 +8,7 @@ import pytest
 from tests.goldens import script
 from tests.harness.nodes import NodeProcess
 from tests.harness.released import unpack
-from tests.node.compat.released.make import KEYSPACE, OPTIONS, STORE
+from tests.node.migrations.released.make import KEYSPACE, OPTIONS, STORE
 
 pytestmark = pytest.mark.slow
 

@@ -1,23 +1,19 @@
-"""The data and the clients that use keyspaces with leaders through an upgrade."""
+"""The data and the requests that use keyspaces with leaders before and after an upgrade."""
 
 from __future__ import annotations
 
-import threading
-
 from cassandra import ConsistencyLevel as Level
-from cassandra import InvalidRequest, Unauthorized, Unavailable
+from cassandra import Unavailable
 from cassandra.cluster import Session
-from cassandra.protocol import IsBootstrappingErrorMessage
 from cassandra.query import SimpleStatement
 from tests.harness.moving import MOVE_SECONDS_MAX
 from tests.harness.nodes import NodeProcess
-from tests.harness.ring import SIMPLE_3, connect_to, eventually
-from tests.replication.ranges.payers import LOST, is_settled, ranges
+from tests.harness.ring import SIMPLE_3, Ring, connect_to, eventually
+from tests.replication.ranges.payers import is_settled, ranges
 
 ROWS = 100
 PURSES = 8
 CENTS = 1_000
-PAUSE_SECONDS = 0.25
 OPTIONS = ("--auth", "optional", "--functions", "on", "--durability", "periodic")
 STORED = [
     f"CREATE KEYSPACE shop WITH replication = {{{SIMPLE_3}}}",
@@ -66,39 +62,12 @@ def is_done(session: Session, text: str) -> bool:
     return True
 
 
-class Transfers(threading.Thread):
-    """Moves cents between two or three purses, through all nodes in turn, and checks their total.
-
-    Attributes:
-        totals: each that was read.
-    """
-
-    def __init__(self, session: Session) -> None:
-        super().__init__()
-        self.totals: list[int] = []
-        self.problems: list[str] = []
-        self._session = session
-        self._over = threading.Event()
-
-    def stop(self) -> None:
-        self._over.set()
-
-    def run(self) -> None:
-        count = 0
-        while not self._over.wait(PAUSE_SECONDS):
-            count += 1
-            try:
-                self._session.execute(transfer(*((count + 3 * n) % PURSES for n in range(2 + count % 2))))
-                purses = self._session.execute(
-                    SimpleStatement("SELECT cents FROM bank.purses", consistency_level=Level.QUORUM)
-                )
-                self.totals.append(sum(purse.cents for purse in purses))
-            except (InvalidRequest, Unauthorized) as error:
-                self.problems.append(repr(error))
-            except (*LOST, IsBootstrappingErrorMessage):
-                continue
-            except Exception as error:
-                self.problems.append(repr(error))
+def stop_and_upgrade(ring: Ring) -> None:
+    """Stop all nodes, and start today's code on their folders."""
+    for node in ring.nodes:
+        assert node.stop() == 0
+        node.environment = {}
+    ring.heal()
 
 
 def use_everything(node: NodeProcess, step: int, moment_ms: int) -> None:

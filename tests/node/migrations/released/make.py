@@ -1,7 +1,7 @@
 """Make the store that the first release left, and what Cassandra answers of the same rows.
 
-python -m tests.node.compat.released.make                  store.tar.xz, by a node of the released state, which git has
-python -m tests.node.compat.released.make 127.0.0.1:9042   answers.out, by the Apache Cassandra 5 that runs there
+python -m tests.node.migrations.released.make                  store.tar.xz, by a node of the first release
+python -m tests.node.migrations.released.make 127.0.0.1:9042   answers.out, by the Apache Cassandra 5 that runs there
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Make the backup that is kept of this code's format.
 
-python -m tests.node.compat.backups.make
+python -m tests.node.migrations.backups.make
 
 Run it once for each new format; the backups of earlier formats stay as they are.
 """
@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 
 from tests.backup.commands import back_up
-from tests.node.compat.released.make import KEYSPACE, write_rows
+from tests.node.migrations.released.make import KEYSPACE, write_rows
 
 from ourodb.backup.contents.moments import moment_text
 from ourodb.backup.manifest import ENCRYPTED_FORMAT

@@ -8,9 +8,9 @@ import pytest
 from tests.backup.commands import answer, home, ouro_here
 from tests.goldens import script
 from tests.harness.released import unpack
-from tests.node.compat.backups.make import HERE, KEY, MOMENT
-from tests.node.compat.released.make import HERE as RELEASED
-from tests.node.compat.released.make import KEYSPACE
+from tests.node.migrations.backups.make import HERE, KEY, MOMENT
+from tests.node.migrations.released.make import HERE as RELEASED
+from tests.node.migrations.released.make import KEYSPACE
 
 from ourodb.backup.manifest import ENCRYPTED_FORMAT, FORMAT
 from ourodb.testing import cluster
