@@ -29,6 +29,8 @@ pytestmark = pytest.mark.slow
 
 LOGS = 30
 ENTRIES = 40
+FIRST_ROLE = 6
+"""The level to which the first role raises a log."""
 SHARED = {
     features.RELEASE_2: [features.RELEASE_2],
     features.RELEASE_3: [features.RELEASE_3, features.RELEASE_7],
@@ -143,4 +145,4 @@ def test_the_same_entries_give_the_same_views(release: str, older: int, tmp_path
     for number, (our, their) in enumerate(zip(ours, theirs, strict=True)):
         assert our == their, f"log {number // ENTRIES}, entry {number % ENTRIES + 1}"
     levels = {int(line.split()[0]) for line in ours}
-    assert levels == {features.RELEASE_1, features.FIRST_ROLE, *SHARED[older]}
+    assert levels == {features.RELEASE_1, FIRST_ROLE, *SHARED[older]}

@@ -41,6 +41,7 @@ from ourodb.testing.process import until
 ARCHIVE = Path(__file__).with_name("format-4.tar.xz")
 TARGET = "/proc/self/cwd/target"
 """The clusters have stored their target's path. This one leads into the working directory, wherever that is."""
+OPTIONS = ("--durability=group", "--postgres-servers=all")
 ACCOUNTS = """
 CREATE TABLE accounts (id int PRIMARY KEY, cents int);
 INSERT INTO accounts SELECT n, 0 FROM generate_series(1, 600) n;
@@ -135,7 +136,7 @@ def run_and_kill(primary, standby, folder: Path) -> dict:
 def write() -> None:
     def started(nodes: int):
         entry = f"{stalling.__name__}:on_demand_and_saving"
-        return released_cluster(nodes, "--postgres-servers=all", entry=entry, release=RELEASE_7)
+        return released_cluster(nodes, *OPTIONS, entry=entry, release=RELEASE_7)
 
     with TemporaryDirectory() as scratch, chdir(scratch), started(3) as primary, started(1) as standby:
         folder = Path(scratch)

@@ -40,7 +40,7 @@ def sample(postgres_programs, tmp_path, monkeypatch) -> Path:
 @contextmanager
 def started_on(stores: Path) -> Iterator[Ring]:
     folders = list(stores.iterdir())
-    with closing(unstarted_ring(nodes=len(folders))) as ring:
+    with closing(unstarted_ring("--durability=group", nodes=len(folders))) as ring:
         for folder in folders:
             folder.move_into(ring.folder)
         ring.plan = ring.plan.formed()
