@@ -9,7 +9,7 @@ import socket
 
 import pytest
 from tests.harness.nodes import NodeProcess, crashes_in
-from tests.harness.released import RELEASE_2, RELEASE_7, VERSIONS, sources
+from tests.harness.released import RELEASE_1, RELEASE_2, RELEASE_7, VERSIONS, sources
 from tests.node.migrations.backups.test_snapshots import SHOP, execute
 from tests.node.migrations.clients import LedClient, RingClient, check_once_led, wait_for_writes, writing
 from tests.postgres.stored.released import released_cluster
@@ -113,7 +113,7 @@ def test_a_hold_refuses_an_older_store_and_leaves_it_to_its_release(release, tmp
         assert old.stop() == 0
         assert execute(new.start(), "SELECT c FROM shop.t") == [0, 1]
         new.kill()
-        with pytest.raises(RuntimeError, match="format"):
+        with pytest.raises(RuntimeError, match="can't be opened" if release == RELEASE_1 else "format"):
             old.start()
         # The hold is for the releases after this one.
         assert execute(held.start(), "SELECT c FROM shop.t") == [0, 1]
