@@ -35,7 +35,6 @@ from ourodb.storage.records.catalog_rows import (
 )
 
 FIRST_FORMAT: Final = 1
-RELEASE_5_FORMAT: Final = 2
 FORMAT: Final = 4
 """The format of the keyspace's image, catalog, rows and indexes. Each format includes the earlier ones."""
 
@@ -139,7 +138,6 @@ def prepare(
     (folder / "postgresql.auto.conf").touch()
     (folder / "pg_ident.conf").touch()
     _set_counters(programs, folder, next_oid, first_xid)
-    own["ourodb.xid_ceiling"] = str(first_xid + xids.BLOCK)
     _adopt(programs, folder, databases, options | own)
     return own
 
@@ -152,15 +150,15 @@ def _set_counters(programs: Path, folder: Path, next_oid: int, first_xid: int) -
 
 
 def _raise_format(store: KeyClient) -> None:
-    """Raise the data's format from 1 to 2, before a server stores what 0.3.0 would misread.
+    """Raise the data's format before a server stores what an earlier release would misread.
 
-    0.3.0 refuses that format, also in a backup.
+    That release then refuses the data, also in a backup.
     """
     stored = json.loads(store.get(FORMAT_KEY) or "{}")
-    if stored and stored["format"] == FIRST_FORMAT:
-        # All servers start at once, and another may have raised the format further since that read.
+    if stored and stored["format"] < FORMAT:
+        # All servers start at once, and one of a later release may have raised the format further since that read.
         stored = json.loads(store.lock(FORMAT_KEY) or "{}")
-        raised = stored | {"format": max(stored["format"], RELEASE_5_FORMAT)}
+        raised = stored | {"format": max(stored["format"], FORMAT)}
         store.commit({FORMAT_KEY: json.dumps(raised).encode()})
 
 
@@ -182,7 +180,7 @@ def check_format(stored: Mapping[str, object], own: Mapping[str, object]) -> Non
 def _own_format(programs: Path) -> dict[str, object]:
     major = int(re.findall(r"\d+", _run(programs / "pg_resetwal", "--version"))[0])
     return {
-        "format": FIRST_FORMAT,
+        "format": FORMAT,
         "major": major,
         "layout": f"{8 * struct.calcsize('P')}-bit {sys.byteorder}-endian",
     }
