@@ -498,42 +498,6 @@ UPDATES = {
         """WITH next AS (SELECT id FROM jobs WHERE state = 'ready' ORDER BY priority LIMIT {n} FOR UPDATE SKIP LOCKED)
         UPDATE jobs SET state = 'running' FROM next WHERE jobs.id = next.id RETURNING jobs.id""",
     ),
-    "the parents of deleted rows": Shape(
-        "comments",
-        """WITH gone AS (DELETE FROM comments WHERE id > {n} RETURNING parent)
-        UPDATE comments SET replies = 0 FROM gone WHERE id = gone.parent""",
-    ),
-    "the parents of inserted rows": Shape(
-        "comments",
-        """WITH made AS (INSERT INTO comments (parent) SELECT generate_series(1, {n}) RETURNING parent)
-        UPDATE comments SET replies = 2 FROM made WHERE id = made.parent""",
-    ),
-    "fairly claimed jobs": Shape(
-        "users orders",
-        f"""SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; WITH next AS ({FAIR_SHARES})
-        UPDATE orders SET cents = 0 FROM next WHERE orders.id = next.id RETURNING orders.id""",
-    ),
-    "the parents of upserted rows": Shape(
-        "comments",
-        f"""WITH made AS (INSERT INTO comments SELECT i, i - 3 * {{n}} / 2 FROM {MIXED}
-            ON CONFLICT (id) DO UPDATE SET parent = excluded.parent RETURNING parent)
-        UPDATE comments SET replies = 2 FROM made WHERE id = made.parent""",
-    ),
-    "the parents of archived rows": Shape(
-        "comments staging",
-        """WITH gone AS (DELETE FROM comments WHERE id > {n} RETURNING id, parent),
-        archived AS (INSERT INTO staging SELECT id FROM gone)
-        UPDATE comments SET replies = 0 FROM gone WHERE comments.id = gone.parent""",
-    ),
-    "the parents of locked rows": Shape(
-        "comments",
-        """UPDATE comments SET replies = 0 FROM (SELECT parent FROM comments WHERE id > {n} FOR UPDATE) locked
-        WHERE id = locked.parent""",
-    ),
-    "where a locked row exists": Shape(
-        "users orders",
-        "UPDATE orders o SET cents = 0 WHERE id <= {n} AND EXISTS (SELECT FROM users WHERE id = o.user_id FOR UPDATE)",
-    ),
     "rows that a join has locked": Shape(
         "users orders",
         """UPDATE users SET email = 'old.' || email FROM (SELECT u.id FROM users u JOIN orders o ON o.user_id = u.id
@@ -541,6 +505,10 @@ UPDATES = {
     ),
 }
 DELETES = {
+    "claimed jobs": Shape(
+        "jobs",
+        "DELETE FROM jobs WHERE id IN (SELECT id FROM jobs ORDER BY priority LIMIT {n} FOR UPDATE SKIP LOCKED)",
+    ),
     "a limited subquery": Shape(
         "jobs", "DELETE FROM jobs WHERE id IN (SELECT id FROM jobs ORDER BY created LIMIT {n})"
     ),
@@ -601,17 +569,6 @@ MERGES = {
         WHEN MATCHED THEN UPDATE SET visits = visits + 1 WHEN NOT MATCHED THEN INSERT VALUES (v.id, v.email)""",
         "({mixed}, 'u{mixed}@example.com')",
     ),
-    "the parents of deleted rows": Shape(
-        "comments",
-        """SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off;
-        WITH gone AS (DELETE FROM comments WHERE id > {n} RETURNING parent)
-        MERGE INTO comments USING gone ON id = gone.parent WHEN MATCHED THEN UPDATE SET replies = 0""",
-    ),
-    "the parents of locked rows": Shape(
-        "comments",
-        """MERGE INTO comments USING (SELECT parent FROM comments WHERE id > {n} FOR UPDATE) locked
-        ON id = locked.parent WHEN MATCHED THEN UPDATE SET replies = 0 WHEN NOT MATCHED THEN INSERT DEFAULT VALUES""",
-    ),
     "a key and a clock": Shape(
         "users staging",
         """MERGE INTO users u USING staging s ON u.id = s.id
@@ -631,6 +588,127 @@ LOCKS = {
         "jobs", "SELECT id FROM jobs WHERE state = 'ready' ORDER BY priority LIMIT {n} FOR UPDATE SKIP LOCKED"
     ),
     "partitions": Shape("events", "SELECT * FROM events WHERE id <= {n} FOR KEY SHARE"),
+}
+
+AS_TENANT = "SET LOCAL ROLE pg_monitor; SET LOCAL app.tenant = 1"
+NESTED_LOOPS = "SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off"
+LOOKUPS = {
+    "a join with records from json": Shape(
+        "users",
+        f"""{NESTED_LOOPS}; CREATE TABLE found AS SELECT u.name FROM jsonb_to_recordset('[{{rows}}]') r (n text)
+        JOIN users u ON u.id = replace(r.n, '#', '')::int""",
+        '{{"n": "#{old}"}}',
+    ),
+    "a join by a unique text column": Shape(
+        "users",
+        f"""{NESTED_LOOPS}; CREATE TABLE found AS SELECT u.name FROM jsonb_to_recordset('[{{rows}}]') r (email text)
+        JOIN users u ON u.email = lower(r.email)""",
+        '{{"email": "U{old}@example.com"}}',
+    ),
+    "a subquery by a unique text column": Shape(
+        "users staging",
+        """INSERT INTO staging (name) SELECT (SELECT name FROM users WHERE email = 'u' || i || '@example.com')
+        FROM unnest(ARRAY[{ids}]) i""",
+    ),
+    "a subquery by a function": Shape(
+        "users staging",
+        """INSERT INTO staging (name) SELECT (SELECT name FROM users WHERE id = greatest(i, 1))
+        FROM unnest(ARRAY[{ids}]) i""",
+    ),
+    "a subquery under a policy": Shape(
+        "users documents",
+        f"""{AS_TENANT}; UPDATE documents SET title = (SELECT name FROM users WHERE id = author)
+        WHERE id <= {{n}}""",
+    ),
+    "a subquery in returning": Shape(
+        "users notes",
+        "DELETE FROM notes WHERE id <= {n} RETURNING (SELECT name FROM users WHERE id = user_id)",
+    ),
+}
+
+READ_AHEAD = "SET LOCAL ourodb.read_ahead = on"
+NAME_OF = """CREATE FUNCTION name_of(wanted bigint) RETURNS text STABLE LANGUAGE plpgsql
+    AS 'BEGIN RETURN (SELECT name FROM users WHERE id = wanted); END'"""
+UNBATCHED_LOOKUPS = {
+    "a function's query": Shape(
+        "users staging",
+        f"""{READ_AHEAD}; {NAME_OF};
+        INSERT INTO staging (name) SELECT name_of(i * 7919 % (2 * {{n}})) FROM generate_series(1, {{n}}) i""",
+    ),
+    "two subqueries for a protected row": Shape(
+        "users orders documents",
+        f"""{READ_AHEAD}; GRANT ALL ON orders TO PUBLIC; {AS_TENANT};
+        UPDATE documents SET title = (SELECT number FROM orders WHERE id = author)
+        WHERE (SELECT visits FROM users WHERE id = author) >= 0""",
+    ),
+    "inside an aggregate": Shape(
+        "users staging",
+        f"""{READ_AHEAD}; INSERT INTO staging (name)
+        SELECT max((SELECT name FROM users WHERE id = format('%s', i)::int))
+        FROM unnest(ARRAY[{{ids}}]) i""",
+    ),
+    "a join below a limit": Shape(
+        "users staging",
+        f"""{READ_AHEAD}; {NESTED_LOOPS}; INSERT INTO staging (name) SELECT name
+        FROM generate_series(2 * {{n}}, 1, -1) i JOIN users ON id = format('%s', i)::int LIMIT {{n}}""",
+    ),
+    "a generated column in returning": Shape(
+        "users parcels",
+        f"""{READ_AHEAD}; UPDATE parcels SET note = 'sent' WHERE id <= {{n}}
+        RETURNING id, (SELECT name FROM users WHERE id = width_bucket(abs(code), 0, 9000, 9000))""",
+    ),
+}
+
+MATCH = f"SELECT s.id, o.id FROM staging s LEFT JOIN orders o ON o.id = s.id AND {OF_BOTH}"
+CENTS = "(SELECT cents FROM orders WHERE id = s.id FOR SHARE)"
+ROW_BY_ROW = {
+    "an update of the parents of deleted rows": Shape(
+        "comments",
+        """WITH gone AS (DELETE FROM comments WHERE id > {n} RETURNING parent)
+        UPDATE comments SET replies = 0 FROM gone WHERE id = gone.parent""",
+    ),
+    "an update of the parents of inserted rows": Shape(
+        "comments",
+        """WITH made AS (INSERT INTO comments (parent) SELECT generate_series(1, {n}) RETURNING parent)
+        UPDATE comments SET replies = 2 FROM made WHERE id = made.parent""",
+    ),
+    "an update of fairly claimed jobs": Shape(
+        "users orders",
+        f"""SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; WITH next AS ({FAIR_SHARES})
+        UPDATE orders SET cents = 0 FROM next WHERE orders.id = next.id RETURNING orders.id""",
+    ),
+    "an update of the parents of upserted rows": Shape(
+        "comments",
+        f"""WITH made AS (INSERT INTO comments SELECT i, i - 3 * {{n}} / 2 FROM {MIXED}
+            ON CONFLICT (id) DO UPDATE SET parent = excluded.parent RETURNING parent)
+        UPDATE comments SET replies = 2 FROM made WHERE id = made.parent""",
+    ),
+    "an update of the parents of archived rows": Shape(
+        "comments staging",
+        """WITH gone AS (DELETE FROM comments WHERE id > {n} RETURNING id, parent),
+        archived AS (INSERT INTO staging SELECT id FROM gone)
+        UPDATE comments SET replies = 0 FROM gone WHERE comments.id = gone.parent""",
+    ),
+    "an update of the parents of locked rows": Shape(
+        "comments",
+        """UPDATE comments SET replies = 0 FROM (SELECT parent FROM comments WHERE id > {n} FOR UPDATE) locked
+        WHERE id = locked.parent""",
+    ),
+    "an update where a locked row exists": Shape(
+        "users orders",
+        "UPDATE orders o SET cents = 0 WHERE id <= {n} AND EXISTS (SELECT FROM users WHERE id = o.user_id FOR UPDATE)",
+    ),
+    "a merge into the parents of deleted rows": Shape(
+        "comments",
+        """SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off;
+        WITH gone AS (DELETE FROM comments WHERE id > {n} RETURNING parent)
+        MERGE INTO comments USING gone ON id = gone.parent WHEN MATCHED THEN UPDATE SET replies = 0""",
+    ),
+    "a merge into the parents of locked rows": Shape(
+        "comments",
+        """MERGE INTO comments USING (SELECT parent FROM comments WHERE id > {n} FOR UPDATE) locked
+        ON id = locked.parent WHEN MATCHED THEN UPDATE SET replies = 0 WHEN NOT MATCHED THEN INSERT DEFAULT VALUES""",
+    ),
     "a correlated subquery": Shape(
         "users staging", "SELECT id, (SELECT name FROM users WHERE email = s.email FOR SHARE) FROM staging s"
     ),
@@ -727,80 +805,6 @@ LOCKS = {
         SET LOCAL enable_sort = off;
         SELECT k FROM generate_series(1, {n}) k WHERE k IN (SELECT id FROM users ORDER BY id FOR UPDATE)""",
     ),
-}
-
-AS_TENANT = "SET LOCAL ROLE pg_monitor; SET LOCAL app.tenant = 1"
-NESTED_LOOPS = "SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off"
-LOOKUPS = {
-    "a join with records from json": Shape(
-        "users",
-        f"""{NESTED_LOOPS}; CREATE TABLE found AS SELECT u.name FROM jsonb_to_recordset('[{{rows}}]') r (n text)
-        JOIN users u ON u.id = replace(r.n, '#', '')::int""",
-        '{{"n": "#{old}"}}',
-    ),
-    "a join by a unique text column": Shape(
-        "users",
-        f"""{NESTED_LOOPS}; CREATE TABLE found AS SELECT u.name FROM jsonb_to_recordset('[{{rows}}]') r (email text)
-        JOIN users u ON u.email = lower(r.email)""",
-        '{{"email": "U{old}@example.com"}}',
-    ),
-    "a subquery by a unique text column": Shape(
-        "users staging",
-        """INSERT INTO staging (name) SELECT (SELECT name FROM users WHERE email = 'u' || i || '@example.com')
-        FROM unnest(ARRAY[{ids}]) i""",
-    ),
-    "a subquery by a function": Shape(
-        "users staging",
-        """INSERT INTO staging (name) SELECT (SELECT name FROM users WHERE id = greatest(i, 1))
-        FROM unnest(ARRAY[{ids}]) i""",
-    ),
-    "a subquery under a policy": Shape(
-        "users documents",
-        f"""{AS_TENANT}; UPDATE documents SET title = (SELECT name FROM users WHERE id = author)
-        WHERE id <= {{n}}""",
-    ),
-    "a subquery in returning": Shape(
-        "users notes",
-        "DELETE FROM notes WHERE id <= {n} RETURNING (SELECT name FROM users WHERE id = user_id)",
-    ),
-}
-
-READ_AHEAD = "SET LOCAL ourodb.read_ahead = on"
-NAME_OF = """CREATE FUNCTION name_of(wanted bigint) RETURNS text STABLE LANGUAGE plpgsql
-    AS 'BEGIN RETURN (SELECT name FROM users WHERE id = wanted); END'"""
-UNBATCHED_LOOKUPS = {
-    "a function's query": Shape(
-        "users staging",
-        f"""{READ_AHEAD}; {NAME_OF};
-        INSERT INTO staging (name) SELECT name_of(i * 7919 % (2 * {{n}})) FROM generate_series(1, {{n}}) i""",
-    ),
-    "two subqueries for a protected row": Shape(
-        "users orders documents",
-        f"""{READ_AHEAD}; GRANT ALL ON orders TO PUBLIC; {AS_TENANT};
-        UPDATE documents SET title = (SELECT number FROM orders WHERE id = author)
-        WHERE (SELECT visits FROM users WHERE id = author) >= 0""",
-    ),
-    "inside an aggregate": Shape(
-        "users staging",
-        f"""{READ_AHEAD}; INSERT INTO staging (name)
-        SELECT max((SELECT name FROM users WHERE id = format('%s', i)::int))
-        FROM unnest(ARRAY[{{ids}}]) i""",
-    ),
-    "a join below a limit": Shape(
-        "users staging",
-        f"""{READ_AHEAD}; {NESTED_LOOPS}; INSERT INTO staging (name) SELECT name
-        FROM generate_series(2 * {{n}}, 1, -1) i JOIN users ON id = format('%s', i)::int LIMIT {{n}}""",
-    ),
-    "a generated column in returning": Shape(
-        "users parcels",
-        f"""{READ_AHEAD}; UPDATE parcels SET note = 'sent' WHERE id <= {{n}}
-        RETURNING id, (SELECT name FROM users WHERE id = width_bucket(abs(code), 0, 9000, 9000))""",
-    ),
-}
-
-MATCH = f"SELECT s.id, o.id FROM staging s LEFT JOIN orders o ON o.id = s.id AND {OF_BOTH}"
-CENTS = "(SELECT cents FROM orders WHERE id = s.id FOR SHARE)"
-DRY_RUNS = {
     "a subquery that matches in a hash join": Shape("users orders staging", f"{HASHING}; {MATCH}"),
     "a subquery that matches in a merge join": Shape("users orders staging", f"{MERGING}; {MATCH}"),
     "a subquery that matches in a hashed anti-join": Shape(
@@ -865,6 +869,8 @@ DRY_RUNS = {
         RETURNING CASE WHEN EXISTS (SELECT FROM users WHERE id = s.id FOR UPDATE) THEN {CENTS} END""",
     ),
 }
+"""These have a locking subquery that restarts or may stop early, or they come to one table twice. So their round trips
+have no bound."""
 
 KINDS = {
     "insert": INSERTS,
@@ -874,7 +880,6 @@ KINDS = {
     "delete": DELETES,
     "merge": MERGES,
     "lock": LOCKS,
-    "dry run": DRY_RUNS,
     "lookup": LOOKUPS,
     "read-ahead": UNBATCHED_LOOKUPS,
 }

@@ -1,7 +1,8 @@
-"""A statement's round trips grow by the thousand rows, whatever its plan and its constraints.
+"""A common statement's round trips grow by the thousand rows, whatever its plan and its constraints.
 
 Each shape runs on few rows and on many, here and on a plain PostgreSQL. One server makes the tables, so that the
-second, which runs the statement, has none of their rows in its cache. The third reads the outcome.
+second, which runs the statement, has none of their rows in its cache. The third reads the outcome. A shape that locks
+row by row runs only on few rows.
 """
 
 from __future__ import annotations
@@ -14,12 +15,13 @@ from typing import Any, NamedTuple
 
 import psycopg2
 import pytest
-from tests.postgres.servers.shapes import READ_AHEAD, SHAPES, TABLES, Shape
+from tests.postgres.servers.shapes import READ_AHEAD, ROW_BY_ROW, SHAPES, TABLES, Shape
 from tests.postgres.tables.sessions import run
 
 from ourodb.testing.process import until
 
 FEW, MANY = 200, 2000
+ROW_BY_ROW_COUNT = 40
 FURTHER_TRIPS_MAX = 10
 READ_AHEAD_TRIPS_MAX = 80
 """Read-ahead begins after 32 misses in each table. Another table's credit for neighbours may spare a run these
@@ -135,7 +137,9 @@ def schemas(request, sessions, made, name) -> dict[int, str]:
     """
     if name not in made:
         selected = [
-            item.callspec.params["name"] for item in request.session.items if item.path == request.path
+            item.callspec.params["name"]
+            for item in request.session.items
+            if item.path == request.path and item.originalname == request.node.originalname
         ]
         coming = [each for each in selected[selected.index(name) :] if each not in made][:SHAPES_AT_ONCE]
         made.update(
@@ -186,3 +190,10 @@ def test_ten_times_the_rows_take_at_most_ten_more_round_trips(sessions, schemas,
         assert trips[MANY] <= READ_AHEAD_TRIPS_MAX, trips
     else:
         assert 0 < trips[MANY] <= trips[FEW] + FURTHER_TRIPS_MAX
+
+
+@pytest.mark.parametrize("name", ROW_BY_ROW)
+def test_a_shape_that_locks_row_by_row_has_postgresqls_outcome(sessions, name):
+    shape = ROW_BY_ROW[name]
+    [schemas] = create(sessions, [shape], [ROW_BY_ROW_COUNT])
+    assert count_trips(sessions, shape, schemas[ROW_BY_ROW_COUNT], ROW_BY_ROW_COUNT) > 0

@@ -1,4 +1,4 @@
-"""Every plan locks its rows in batches, and holds, waits and fails as PostgreSQL does.
+"""The common plans lock their rows in batches, and every plan holds, waits and fails as PostgreSQL does.
 
 If this fails, a statement holds a row that PostgreSQL leaves free, changes the wrong row, or sends a request for each.
 """
@@ -367,7 +367,6 @@ MATCHES = "SET enable_bitmapscan = off; SET enable_material = off\n    " + each_
         AND EXISTS (SELECT FROM u WHERE id = t.id FOR UPDATE) OFFSET 0) l ON true""",
     shown=("u",),
 )
-"""Each coming inner row is tested with its own outer row."""
 COMPUTED_ROWS = each_alone(
     *(
         f"SELECT k FROM {ROWS} WHERE EXISTS (SELECT FROM t, {rows} w (i) WHERE id = k AND i % 3 = 0 FOR UPDATE OF t)"
@@ -391,7 +390,7 @@ MATCHES_BY_PARAMETERS = each_alone(
         AND EXISTS (SELECT FROM {THREE} WHERE x.id % 3 >= t.id % 3 OFFSET 0)""",
     shown=("u",),
 )
-"""Each coming run ends by its own outer row, although the plan below the lock doesn't read that column."""
+"""Each run ends by its own outer row, although the plan below the lock doesn't read that column."""
 FAILING_FUNCTIONS = """CREATE FUNCTION bad(i int) RETURNS int STABLE LANGUAGE plpgsql
         AS $$BEGIN IF i IN (4, 15) THEN RAISE 'bad'; END IF; RETURN i; END$$
     B> BEGIN; SELECT FROM t WHERE id = 3 FOR UPDATE
@@ -601,7 +600,15 @@ ROUTED_ROWS = """CREATE TABLE r (id int PRIMARY KEY, n int) PARTITION BY RANGE (
     shown=("r", "t"),
 )
 """The plan of an INSERT doesn't name the partitions that its rows go to, and that the rest of the statement locks."""
+TWICE_IN_TURN = f"""B> BEGIN; SELECT FROM t WHERE id = 9 FOR UPDATE
+    BEGIN; WITH c AS (DELETE FROM t USING {ROWS} WHERE id = k AND k % 2 = 0 RETURNING id)
+        UPDATE t SET n = 1 FROM c WHERE t.id = (c.id + 1)::text::int
+    {free()}
+    B> COMMIT
+    {free()}"""
+"""While one change waits, the other holds none of its later rows."""
 SCRIPTS = {
+    "changed twice, with a wait": TWICE_IN_TURN,
     "modes": MODES,
     "several tables": SEVERAL_TABLES,
     "early ends": EARLY_ENDS,
@@ -654,9 +661,6 @@ def test_batches_hold_wait_and_fail_as_postgresql_does(request, plain_url, bound
 
 COUNT = 600
 SERIES = f"generate_series(1, {COUNT}) k"
-FAIR_BY_RANK = (
-    f"SELECT id FROM {SERIES}, LATERAL (SELECT id FROM t WHERE rank = -k FOR UPDATE SKIP LOCKED) l LIMIT 500"
-)
 STATEMENTS = {
     "join": f"UPDATE t SET n = 1 FROM {SERIES} WHERE id = k",
     "sorted source": "UPDATE t SET n = 1 FROM (SELECT DISTINCT k FROM s ORDER BY k) s WHERE id = k",
@@ -674,20 +678,6 @@ STATEMENTS = {
     "stronger lock": "DELETE FROM t USING (SELECT id FROM t ORDER BY id FOR SHARE) c WHERE t.id = c.id",
     "ended change": """WITH c AS (INSERT INTO u VALUES (1, 1), (0, 1) ON CONFLICT (id) DO UPDATE SET n = 1 RETURNING id)
         DELETE FROM u WHERE NOT EXISTS (SELECT FROM c WHERE c.id = u.id)""",
-    "changed twice": """WITH c AS (UPDATE t SET n = 1 RETURNING id)
-        UPDATE t SET n = 2 FROM c WHERE t.id = c.id + 1""",
-    "locked and changed": "DELETE FROM t USING (SELECT id FROM t ORDER BY id FOR SHARE) c WHERE t.id = c.id + 1",
-    "exists": "UPDATE u SET n = 1 WHERE EXISTS (SELECT FROM t WHERE rank = -u.id FOR UPDATE)",
-    "exists in a join": f"""UPDATE u SET n = 1 FROM {SERIES}
-        WHERE k % 1 = 0 AND id = k AND EXISTS (SELECT FROM t WHERE id = u.id FOR UPDATE)""",
-    "exists in one table": "DELETE FROM t WHERE EXISTS (SELECT FROM t after WHERE id = t.id + 1 FOR UPDATE)",
-    "lateral": "SELECT FROM s, LATERAL (SELECT FROM t WHERE id = k FOR UPDATE) l",
-    "sorted tenants": f"""SELECT FROM {SORTED},
-        LATERAL (SELECT FROM t WHERE rank = -k LIMIT 1 FOR UPDATE SKIP LOCKED) l LIMIT 500""",
-    "fair claim": f"SET LOCAL enable_hashjoin = on; UPDATE t SET n = 1 WHERE id IN ({FAIR_BY_RANK})",
-    "fair list": f"UPDATE t SET n = 1 WHERE rank = ANY (ARRAY({FAIR_BY_RANK}))",
-    "semi-join": f"""SET LOCAL enable_sort = off; SET LOCAL enable_hashagg = off;
-        SELECT FROM {SERIES} WHERE k IN (SELECT id FROM t ORDER BY id FOR UPDATE)""",
     "two marks": "SELECT FROM t JOIN u USING (id) FOR UPDATE OF t FOR SHARE OF u NOWAIT",
     "partitions": "SELECT FROM p ORDER BY id FOR KEY SHARE",
     "copy of locked rows": "INSERT INTO u SELECT -id FROM t FOR SHARE",
@@ -708,7 +698,7 @@ FUNCTIONS = """CREATE FUNCTION same(k int) RETURNS int STABLE LANGUAGE plpgsql A
     CREATE FUNCTION lock_all() RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM FROM t FOR UPDATE; END'"""
 
 
-def test_no_plan_sends_a_request_for_each_row(url, connect):
+def test_no_common_plan_sends_a_request_for_each_row(url, connect):
     one = connect(url)
     run(one, f"{tables(COUNT)}; CREATE INDEX ON s (k); {FUNCTIONS}; {LOOPS}")
     requests = {}

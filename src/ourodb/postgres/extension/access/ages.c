@@ -3,7 +3,7 @@
  * Stored rows never need freezing, so their tables have the invalid id in relfrozenxid and relminmxid; any other would
  * hold PostgreSQL's horizon back. But PostgreSQL gives the invalid id the greatest age.
  *
- * While all nodes serve, a global id is far from the local counter, so its age counts the global ids after it.
+ * A global id is far from the local counter, so its age counts the global ids after it.
  */
 
 #include "ages.h"

@@ -8,7 +8,6 @@
 
 #include <math.h>
 
-#include "../base/release.h"
 #include "../scan/block_samples.h"
 #include "../servers/table_counters.h"
 #include "methods.h"
@@ -32,9 +31,8 @@ typedef struct Analysis {
     Moment moment;
 } Analysis;
 
-/* Returns the committed rows by the counts of all servers, or ROWS_UNKNOWN. Servers of 0.4.0 don't count. */
+/* Returns the committed rows by the counts of all servers, or ROWS_UNKNOWN. */
 static int64 known_rows(Relation table) {
-    if (!cluster_can(CAN_SHARE_ROW_COUNTS)) return ROWS_UNKNOWN;
     RowCounts counts = table_counters_rows(RelationGetRelid(table));
     return counts.counted_at && counts.counted_rows != ROWS_UNKNOWN ? row_counts_live(counts) : ROWS_UNKNOWN;
 }

@@ -8,7 +8,6 @@
 #include "callers.h"
 
 #include "../base/relations.h"
-#include "join_buffers.h"
 #include "methods.h"
 
 #include "executor/hashjoin.h"
@@ -78,11 +77,6 @@ static Node *argument_for(const Arguments *arguments, int sought) {
         if (number == sought) return list_nth(arguments->values, foreach_current_index(number));
     }
     return NULL;
-}
-
-Node *caller_argument(const Caller *caller, int number) {
-    Arguments arguments = arguments_of(caller->node, caller->subquery);
-    return argument_for(&arguments, number);
 }
 
 /* Whether a node that is asked for its first row always asks this child. Memoize has done so for an equal key. */
@@ -344,7 +338,6 @@ static void describe_subquery(Caller *caller) {
     case T_NestLoopState:
         if (streams_outer_rows(node) && !reads_inner_side((Node *)caller->keys, NULL))
             caller->input = outerPlanState(node);
-        if (join_is_filter(node->plan)) break;
         return;
     case T_ProjectSetState: caller->input = outerPlanState(node); return;
     case T_AggState:
@@ -416,19 +409,4 @@ Caller caller_of_parent(PlanState *root, PlanState *scan) {
         tests = lappend(tests, test_of(test, IS_TRUE));
     Node *condition = with_present_values((Node *)after_tests(tests, truth(true)), &values);
     return (Caller){scan, .condition = (Expr *)condition, .follows_filter = true};
-}
-
-Caller caller_as_inner_scan(PlanState *root, const Caller *join) {
-    if (!join->subquery || !IsA(join->node, NestLoopState)) return (Caller){0};
-    Caller scan = caller_of_parent(root, innerPlanState(join->node));
-    if (!scan.node) return scan;
-    List *tests = list_make1(scan.condition);
-    foreach_ptr(Expr, test, ((Join *)join->node->plan)->joinqual) {
-        if (has_subquery((Node *)test, join->subquery)) {
-            Expr *condition = after_tests(tests, condition_in((Node *)test, join->subquery));
-            return (Caller){scan.node, join->subquery, .keys = join->keys, condition, .starts_scan = join->starts_scan};
-        }
-        tests = lappend(tests, test_of(test, IS_TRUE));
-    }
-    return (Caller){0};
 }

@@ -22,14 +22,6 @@ Caller caller_of(PlanState *root, PlanState *scan, List *keys);
 /* Describes a running scan of a table as if it called its parent: the condition is its whole filter. */
 Caller caller_of_parent(PlanState *root, PlanState *scan);
 
-/* For a subquery by which a nested loop matches rows: describes the running inner scan as if that called it. The keys and the
- * condition may still have the join's columns. The node is NULL for any other caller.
- */
-Caller caller_as_inner_scan(PlanState *root, const Caller *join);
-
-/* Returns the caller's expression for a parameter that it sets, or NULL for any other parameter. */
-Node *caller_argument(const Caller *caller, int number);
-
 /* Returns the numbers of the parameters in an expression that nodes of the plan set. */
 Bitmapset *plan_parameters_in(Node *expression);
 

@@ -118,7 +118,8 @@ Expr *changed_row_argument(ModifyTableState *node, const SubPlan *subquery, Expr
     return (Expr *)rewrite_part((Node *)argument, &(Rewrite){node, sees_new_row});
 }
 
-Row changed_row_conflict(ModifyTableState *node, UpsertOutcome outcome) {
+/* Returns the row that an upsert's batch holds for an outcome, as it was before the statement. It may have no value. */
+static Row row_of_conflict(ModifyTableState *node, UpsertOutcome outcome) {
     const BufferItem *item = outcome.key.data ? buffer_find(outcome.key) : NULL;
     const Write *own = item_write_seen(item, node->ps.state->es_output_cid);
     return (Row){outcome.key, own ? own->value : item && item->grant ? item->grant->stored : NO_BYTES};
@@ -145,7 +146,7 @@ static NullableDatum value_of_conflict(ModifyTableState *node, TupleTableSlot *i
                                        MemoryContext memory) {
     const RowBuffer *buffer = row_buffer_of(outerPlanState(node));
     UpsertOutcome outcome = buffer->outcomes ? buffer->outcomes[buffer->position - 1 + distance] : (UpsertOutcome){0};
-    Row row = changed_row_conflict(node, outcome);
+    Row row = row_of_conflict(node, outcome);
     if (row.value.length == 0) return copy_of_column(memory, input, number);
     /* The batch has locked the partition. */
     Relation table = table_open(outcome.table, NoLock);

@@ -15,9 +15,6 @@
  */
 Expr *changed_row_argument(ModifyTableState *node, const SubPlan *subquery, Expr *argument);
 
-/* Returns the row that an upsert's batch holds for an outcome, as it was before the statement. It may have no value. */
-Row changed_row_conflict(ModifyTableState *node, UpsertOutcome outcome);
-
 /* Returns a copy of a column of the row that a buffered result of the input names, `distance` rows after the present one.
  * If there is no such row, it is null; in an upsert it is the input's column.
  */

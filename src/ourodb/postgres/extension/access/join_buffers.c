@@ -66,12 +66,6 @@ bool join_buffer_start(PlanState *root, NestLoopState *join, int64 fetched_count
     return true;
 }
 
-bool join_is_filter(Plan *plan) {
-    Plan *inner = innerPlan(plan);
-    return IsA(plan, NestLoop) && ((Join *)plan)->jointype == JOIN_INNER && !((Join *)plan)->joinqual &&
-           IsA(inner, Result) && !outerPlan(inner) && !inner->targetlist && !((Result *)inner)->resconstantqual;
-}
-
 bool buffer_would_keep_rejected(PlanState *node, PlanState *input) {
     if (!node->qual && !IsA(node, NestLoopState) && !IsA(node, HashJoinState)) return false;
     foreach_node(TargetEntry, column, input->plan->targetlist) {
@@ -99,8 +93,7 @@ static bool may_run_input_ahead(PlanState *root, PlanState *node, PlanState *inp
 bool subquery_buffer_start(PlanState *root, PlanState *node, PlanState *input) {
     RowBuffer *buffer = row_buffer_of(input);
     if (buffer && buffer->stand_in != next_buffered) return row_buffer_want(buffer);
-    /* A filter's subquery locks rows, and a request for each row costs more than a copy of each. */
-    if (!would_gain(input) || (buffer_would_keep_rejected(node, input) && !join_is_filter(node->plan))) return false;
+    if (!would_gain(input) || buffer_would_keep_rejected(node, input)) return false;
     if (wanted_rows(root, input) == 1 || !may_run_input_ahead(root, node, input)) return false;
     start(input, root);
     return true;

@@ -23,6 +23,3 @@ bool gather_may_buffer(PlanState *root, PlanState *gather);
 
 /* Has a running Gather buffer its rows from the next on. False: it does so already, or may not. */
 bool gather_buffer_start(PlanState *root, PlanState *gather);
-
-/* Whether a node is a nested loop that only filters its outer rows (lifted_subqueries.c). */
-bool join_is_filter(Plan *plan);

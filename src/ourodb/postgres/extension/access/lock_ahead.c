@@ -11,9 +11,7 @@
 #include "lock_ahead.h"
 
 #include "../base/release.h"
-#include "../base/servers.h"
 #include "../transaction/buffer.h"
-#include "../write/taken_rows.h"
 #include "../write/unique_checks.h"
 #include "lock_buffers.h"
 
@@ -138,7 +136,7 @@ void lock_rows_ahead(Cursor *cursor, Row *rows, int count) {
     const ScanPlan *plan = &cursor->plan;
     ScanState *node = plan->locker;
     if (!node || plan->expected_rows == 0 || count < LOCK_AHEAD_ROWS_MIN) return;
-    if (lock_buffer_is_filling(plan->lock_buffer)) return;
+    if (lock_buffer_is_filling(plan->lock_buffer) || lock_buffer_keeps_order(plan->lock_buffer)) return;
     if (plan->keeping != KEEP_ROW && plan->keeping != KEEP_FOR_TRIGGERS) return;
     ExprState *recheck = recheck_of(cursor, node);
     if (!may_run_twice((Node *)node->ps.plan->qual) || (recheck && !may_run_twice((Node *)recheck->expr))) return;
@@ -208,7 +206,6 @@ static int lock_candidates(Cursor *cursor, Row *rows, const int *positions, int 
         /* A row that has moved has an empty value. It stays, since the executor has an error for it. */
         if (stored.data) continue;
         row->value = NO_BYTES;
-        skipped_row_count++;
     }
     transaction_give_back(strangers.rows, strangers.count);
     return judged;
@@ -217,7 +214,7 @@ static int lock_candidates(Cursor *cursor, Row *rows, const int *positions, int 
 /* A worker asks for about twice as many rows as it last had to pass, so that a lone one pays for no batch. */
 static int lock_one_free(Cursor *cursor, Row *rows, int count) {
     static int offered = 1;
-    if (!all_serve || !release_allows(CAN_LOCK_FIRST_FREE)) return count;
+    if (!release_allows(CAN_LOCK_FIRST_FREE)) return count;
     int positions[FIRST_FREE_ROWS_MAX];
     int chosen = choose_candidates(cursor, rows, count, offered, positions);
     int locked_count = 0;
@@ -240,7 +237,6 @@ static int lock_many_free(Cursor *cursor, Row *rows, int count, int wanted) {
 
 int lock_first_free(Cursor *cursor, Row *rows, int count) {
     if (IsolationUsesXactSnapshot() || cursor->source || space_is_private(buffer_space(rows->key))) return count;
-    if (lock_buffer_is_exploring(cursor->plan.lock_buffer)) return count;
     int wanted = lock_buffer_wanted_rows(cursor->plan.lock_buffer);
     bool is_single = wanted == 1 && !lock_buffer_is_filling(cursor->plan.lock_buffer);
     return is_single ? lock_one_free(cursor, rows, count) : lock_many_free(cursor, rows, count, wanted);

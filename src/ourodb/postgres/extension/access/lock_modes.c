@@ -34,13 +34,6 @@ bool lock_modes_skips_held(PlanState *locker) {
     return true;
 }
 
-bool lock_modes_may_skip(LockRowsState *node) {
-    foreach_ptr(ExecAuxRowMark, mark, node->lr_arowMarks) {
-        if (mark->rowmark->waitPolicy == LockWaitSkip) return true;
-    }
-    return false;
-}
-
 static LockTupleMode mode_of_mark(const ExecRowMark *mark) {
     switch (mark->markType) {
     case ROW_MARK_EXCLUSIVE: return LockTupleExclusive;
@@ -70,7 +63,8 @@ static RowLock lock_of_mark(const ExecAuxRowMark *mark, TupleTableSlot *input) {
     return lock_of(mark->rowmark->relation, input, mark->ctidAttNo, mode_of_mark(mark->rowmark));
 }
 
-ResultRelInfo *lock_modes_target(ModifyTableState *node, TupleTableSlot *input) {
+/* Returns the table or partition whose row the input names. NULL: a MERGE has found no row for its source. */
+static ResultRelInfo *target_of(ModifyTableState *node, TupleTableSlot *input) {
     if (!AttributeNumberIsValid(node->mt_resultOidAttno)) return node->resultRelInfo;
     bool is_null;
     Datum table = ExecGetJunkAttribute(input, node->mt_resultOidAttno, &is_null);
@@ -95,7 +89,7 @@ static RowLock strongest_lock(ModifyTableState *node, ResultRelInfo *target, Tup
 static bool may_need_lock(PlanState *locker, TupleTableSlot *input) {
     if (IsA(locker, ModifyTableState)) {
         ModifyTableState *node = (ModifyTableState *)locker;
-        RowLock lock = strongest_lock(node, lock_modes_target(node, input), input);
+        RowLock lock = strongest_lock(node, target_of(node, input), input);
         return row_lock_is_missing(&lock);
     }
     foreach_ptr(ExecAuxRowMark, mark, ((LockRowsState *)locker)->lr_arowMarks) {
@@ -110,18 +104,6 @@ bool lock_modes_may_need_lock(PlanState *locker, TupleTableSlot *input) {
     bool may_need = may_need_lock(locker, input);
     scratch_end();
     return may_need;
-}
-
-bool lock_modes_lacked_lock(LockRowsState *node, TupleTableSlot *input, uint32 lock_calls) {
-    scratch_begin();
-    bool has_lacked = false;
-    foreach_ptr(ExecAuxRowMark, mark, node->lr_arowMarks) {
-        RowLock lock = mark_has_row(mark, input) ? lock_of_mark(mark, input) : (RowLock){0};
-        const BufferItem *item = lock.row.value.data ? buffer_find(lock.row.key) : NULL;
-        has_lacked |= row_lock_is_missing(&lock) || (item && item->grant && item->grant->call > lock_calls);
-    }
-    scratch_end();
-    return has_lacked;
 }
 
 /* An update takes the strongest lock if it changes a column that a foreign key could refer to, or leaves its partition.
@@ -154,18 +136,13 @@ static ProjectionInfo *projection_of(ModifyTableState *node, ResultRelInfo *targ
     return *projection;
 }
 
-TupleTableSlot *lock_modes_updated_row(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input,
-                                       TupleTableSlot *old, ProjectionInfo ***projections) {
-    ProjectionInfo *projection = projection_of(node, target, projections);
-    projection->pi_exprContext->ecxt_outertuple = input;
-    projection->pi_exprContext->ecxt_scantuple = old;
-    return ExecProject(projection);
-}
-
 static void predict_update(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input,
                            ProjectionInfo ***projections, RowLock *lock) {
     TupleTableSlot *old = row_slot(target->ri_RelationDesc, lock->row.value);
-    choose_mode_of_update(node, target, old, lock_modes_updated_row(node, target, input, old, projections), lock);
+    ProjectionInfo *projection = projection_of(node, target, projections);
+    projection->pi_exprContext->ecxt_outertuple = input;
+    projection->pi_exprContext->ecxt_scantuple = old;
+    choose_mode_of_update(node, target, old, ExecProject(projection), lock);
 }
 
 /* Whether computing an action's new row early goes unnoticed, and gives the keys that the executor will get. */
@@ -197,76 +174,34 @@ static void predict_action(ModifyTableState *node, ResultRelInfo *target, MergeA
 typedef struct {
     MergeActionState *action; /* NULL: nothing, or only the executor can tell. */
     bool is_uncertain;
-    bool is_matched;
 } Choice;
 
 /* Chooses the action as ExecMergeMatched does, and leaves the rows in the node's context. */
-static Choice choose_action(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input, Row row,
-                            bool may_match) {
+static Choice choose_action(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input, Row row) {
     ExprContext *context = node->ps.ps_ExprContext;
     context->ecxt_scantuple = row_slot(target->ri_RelationDesc, row.value);
     context->ecxt_innertuple = input;
     context->ecxt_outertuple = NULL;
     ExprState *join = target->ri_MergeJoinCondition;
     if (join && !expression_is_repeatable(node->ps.state, (Node *)join->expr)) return (Choice){.is_uncertain = true};
-    Choice choice = {.is_matched = may_match && ExecQual(join, context)};
-    MergeMatchKind kind = choice.is_matched ? MERGE_WHEN_MATCHED : MERGE_WHEN_NOT_MATCHED_BY_SOURCE;
+    MergeMatchKind kind = ExecQual(join, context) ? MERGE_WHEN_MATCHED : MERGE_WHEN_NOT_MATCHED_BY_SOURCE;
     foreach_node(MergeActionState, action, target->ri_MergeActions[kind]) {
         if (!expression_is_repeatable(node->ps.state, action->mas_action->qual)) return (Choice){.is_uncertain = true};
         if (!ExecQual(action->mas_whenqual, context)) continue;
-        if (action->mas_action->commandType != CMD_NOTHING) choice.action = action;
-        break;
+        return (Choice){.action = action->mas_action->commandType == CMD_NOTHING ? NULL : action};
     }
-    return choice;
+    return (Choice){.action = NULL};
 }
 
 static void predict_merge(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input, RowLock *lock) {
-    Choice choice = choose_action(node, target, input, lock->row, true);
+    Choice choice = choose_action(node, target, input, lock->row);
     if (choice.action) predict_action(node, target, choice.action, lock);
     else if (choice.is_uncertain) lock->is_uncertain = true;
     else *lock = (RowLock){0};
 }
 
-static MergeActionState *first_action(ModifyTableState *node, TupleTableSlot *input) {
-    ResultRelInfo *target = lock_modes_target(node, input);
-    return choose_action(node, target, input, strongest_lock(node, target, input).row, true).action;
-}
-
-bool lock_modes_has_action(ModifyTableState *node, TupleTableSlot *input) {
-    return node->operation != CMD_MERGE || first_action(node, input);
-}
-
-/* A row that had no source gets none by a newer version. One that had a source keeps that source's values. */
-static RowEffect effect_of_merge(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input, Row newer,
-                                 TupleTableSlot *result) {
-    MergeActionState *first = first_action(node, input);
-    bool was_matched = first && first->mas_action->matchKind == MERGE_WHEN_MATCHED;
-    if (was_matched && TupIsNull(result)) return EFFECT_NONE;
-    bool may_match = was_matched && !slot_attisnull(result, target->ri_RowIdAttNo);
-    Choice choice = choose_action(node, target, input, newer, may_match);
-    MergeActionState *action = choice.action;
-    if (choice.is_uncertain) return EFFECT_UNKNOWN;
-    if (!action) return was_matched && !choice.is_matched ? EFFECT_UNMATCHES : EFFECT_NONE;
-    if (action->mas_action->commandType == CMD_DELETE) return EFFECT_DELETES;
-    if (!may_move_rows(node, target) || !may_foresee_keys(node, target, action->mas_action)) return EFFECT_CHANGES;
-    return ExecPartitionCheck(target, ExecProject(action->mas_proj), node->ps.state, false) ? EFFECT_CHANGES
-                                                                                            : EFFECT_MOVES;
-}
-
-RowEffect lock_modes_effect_on_newer(ModifyTableState *node, TupleTableSlot *input, Row newer, TupleTableSlot *result,
-                                     ProjectionInfo ***projections) {
-    ResultRelInfo *target = lock_modes_target(node, input);
-    if (node->operation == CMD_MERGE) return effect_of_merge(node, target, input, newer, result);
-    if (TupIsNull(result)) return EFFECT_NONE;
-    if (node->operation == CMD_DELETE) return EFFECT_DELETES;
-    if (!may_move_rows(node, target)) return EFFECT_CHANGES;
-    TupleTableSlot *new =
-        lock_modes_updated_row(node, target, result, row_slot(target->ri_RelationDesc, newer.value), projections);
-    return ExecPartitionCheck(target, new, node->ps.state, false) ? EFFECT_CHANGES : EFFECT_MOVES;
-}
-
 static RowLock predict_change(ModifyTableState *node, TupleTableSlot *input, ProjectionInfo ***projections) {
-    ResultRelInfo *target = lock_modes_target(node, input);
+    ResultRelInfo *target = target_of(node, input);
     RowLock lock = strongest_lock(node, target, input);
     if (!target || !row_lock_is_missing(&lock)) return lock;
     if (node->operation == CMD_MERGE) predict_merge(node, target, input, &lock);

@@ -12,7 +12,6 @@
 #include "../base/internals.h"
 #include "../base/relations.h"
 #include "../format/keys.h"
-#include "../scan/entry_checks.h"
 #include "../transaction/buffer.h"
 #include "../write/unique_checks.h"
 #include "changed_rows.h"
@@ -40,16 +39,6 @@
 /* The bytes that one look copies. Memory may grow by four times as much, besides the keys and the fetched rows. */
 enum { PEEK_BYTES_MAX = PREFETCH_BYTES_MAX / 8 };
 
-/* The coming rows of a nested loop's inner scan, each with its outer row. */
-typedef struct {
-    Caller join;          /* Its keys are those of the scan's search, and then the other values of the outer row. */
-    Coming outer;         /* The values of these keys. */
-    int *outer_positions; /* For each inner row. */
-} Pairs;
-
-/* From this number on, a column of the inner scan stands for one of the join's keys. */
-enum { FIRST_OUTER_COLUMN = MaxTupleAttributeNumber + 1 };
-
 /* The columns of one source that a look collects. */
 typedef struct {
     Coming coming;
@@ -58,8 +47,6 @@ typedef struct {
     int count_max;
     ModifyTableState *change; /* As in Origin. */
     bool is_exact;            /* It takes all coming rows of the source's present run, and no others. */
-    const Pairs *pairs;       /* NULL unless it takes the rows of the source's coming searches. */
-    int outer_position;       /* That of the row which it is taking. */
 } Look;
 
 static Rows fetch_coming(Cursor *cursor, int count, Pace *pace);
@@ -74,12 +61,9 @@ static NullableDatum copy_column(TupleTableSlot *slot, AttrNumber number) {
 static void take_slot(Look *look, TupleTableSlot *slot) {
     for (int i = 0; i < look->width; i++) {
         AttrNumber number = look->numbers[i];
-        NullableDatum *value = &look->coming.columns[i][look->coming.count];
-        if (look->pairs && number >= FIRST_OUTER_COLUMN)
-            *value = look->pairs->outer.columns[number - FIRST_OUTER_COLUMN][look->outer_position];
-        else
-            *value = number > 0 ? copy_column(slot, number)
-                                : changed_row_old_value(look->change, slot, look->coming.count, -number);
+        look->coming.columns[i][look->coming.count] =
+            number > 0 ? copy_column(slot, number)
+                       : changed_row_old_value(look->change, slot, look->coming.count, -number);
     }
     look->coming.count++;
 }
@@ -256,7 +240,6 @@ static void take_rows(Look *look, Cursor *cursor, Rows rows) {
         } else {
             row_show(RelationGetRelid(cursor->table), rows.rows[i].value, NULL, slot);
         }
-        if (look->pairs) look->outer_position = look->pairs->outer_positions[i];
         if (ExecQualAndReset(filter, context)) take_slot(look, slot);
     }
     ExecDropSingleTupleTableSlot(slot);
@@ -436,7 +419,7 @@ static int64 sure_rows(PlanState *root, const Caller *caller, const Origin *orig
     if (origin->buffer)
         return origin->node == caller->input && (rows == ALL_ROWS || !IsA(caller->node, CteScanState)) ? ALL_ROWS : 0;
     if (origin->node != caller->node) return 0;
-    bool is_harmless = run_ahead_may_put_off_changes(root, caller->node);
+    bool is_harmless = run_ahead_is_harmless(root, caller->node);
     return is_harmless || run_ahead_only_draws_numbers(root, caller->node) ? rows : 0;
 }
 
@@ -474,192 +457,6 @@ static void set_key(IndexNode node, ScanKey keys, int computed, NullableDatum va
     key->sk_argument = value.value;
     key->sk_flags = (key->sk_flags & ~SK_ISNULL) | (value.isnull ? SK_ISNULL : 0);
 }
-
-/* Whether a scan's subquery gets a value of the join's outer row other than by an argument, or compares its results with one.
- * An early run would see the present row's value.
- */
-static bool hides_outer_values(const Caller *scan, NestLoop *join) {
-    Plan *subquery = exec_subplan_get_plan(scan->node->state->es_plannedstmt, scan->subquery);
-    Bitmapset *read = bms_union(plan_parameters_in(scan->subquery->testexpr), subquery->extParam);
-    foreach_node(SubPlanState, other, scan->node->initPlan) read = bms_union(read, other->planstate->plan->extParam);
-    foreach_node(NestLoopParam, given, join->nestParams) {
-        if (bms_is_member(given->paramno, read)) return true;
-    }
-    return false;
-}
-
-/* Rewrites an expression of a nested loop or of its inner scan, so that it has only columns of the scan. */
-static Node *in_pair(Node *node, Caller *join) {
-    if (!node || IsA(node, SubPlan)) return node;
-    NestLoop *plan = (NestLoop *)join->node->plan;
-    if (IsA(node, Param) && ((Param *)node)->paramkind == PARAM_EXEC) {
-        foreach_node(NestLoopParam, given, plan->nestParams) {
-            if (given->paramno == ((Param *)node)->paramid) return in_pair((Node *)given->paramval, join);
-        }
-    }
-    if (!IsA(node, Var)) return expression_tree_mutator(node, in_pair, join);
-    Var *column = (Var *)node;
-    if (column->varno == INNER_VAR && column->varattno > 0)
-        return in_pair((Node *)list_nth_node(TargetEntry, innerPlan(plan)->targetlist, column->varattno - 1)->expr,
-                       join);
-    if (column->varno != OUTER_VAR) return node;
-    AttrNumber number = FIRST_OUTER_COLUMN + list_length(join->keys);
-    join->keys = lappend(join->keys, column);
-    return (Node *)makeVar(INDEX_VAR, number, column->vartype, column->vartypmod, column->varcollid, 0);
-}
-
-/* Copies the rows of a search like the cursor's, from the key `first` on if that is given. False: it has more than
- * `count_max`, or wasn't in the cache, which the scan itself fills in batches.
- */
-static bool add_found_rows(Rows *rows, const Cursor *cursor, Search search, Bytes first, int count_max) {
-    uint32 requests = gateway_request_count();
-    Cursor *early = cursor_open(cursor->table);
-    cursor_start(early, cursor->view, search, cursor->row_space.data != NULL);
-    early->skips_rows = cursor->skips_rows;
-    const Row *row;
-    while ((row = cursor_step(early, cursor->direction))) {
-        if (early->row_space.data && !early->skips_rows && entry_is_skipped(early, search.layout)) continue;
-        if (first.data && !bytes_equal(first, early->page[early->position - 1].key)) continue;
-        first = NO_BYTES;
-        if (count_max-- == 0 || !has_room()) break;
-        rows_add(rows, (Row){bytes_copy(CurrentMemoryContext, row->key), bytes_copy(CurrentMemoryContext, row->value)});
-    }
-    cursor_close(early);
-    return !row && !first.data && gateway_request_count() == requests;
-}
-
-/* Returns the nested loop whose inner side is this scan, and which gives its search the keys; or a caller without a node. */
-static Caller join_above(PlanState *root, const Caller *scan) {
-    IndexNode node = index_node_of(only_search_of(scan->node));
-    List *expressions = NIL;
-    for (int i = 0; i < node.computed_count; i++) {
-        if (node.computed[i].scan_key->sk_flags & SK_ROW_MEMBER) return (Caller){0};
-        expressions = lappend(expressions, node.computed[i].key_expr->expr);
-    }
-    Caller join = caller_of(root, scan->node, expressions);
-    if (!join.node || join.subquery || hides_outer_values(scan, (NestLoop *)join.node->plan)) return (Caller){0};
-    PlanState *inner = innerPlanState(join.node);
-    return scan->node == (IsA(inner, MemoizeState) ? outerPlanState(inner) : inner) ? join : (Caller){0};
-}
-
-/* For a caller that is the inner side of a nested loop: returns the rows that it is sure to find for the join's present
- * and coming outer rows, from its present row on. Some may have no value.
- */
-static Rows rows_of_coming_searches(PlanState *root, const Caller *caller, const Cursor *cursor, Pairs *pairs) {
-    IndexNode node = index_node_of(only_search_of(caller->node));
-    PlanState *inner = innerPlanState(pairs->join.node);
-    Coming outer = pairs->outer;
-    ScanKey keys = memcpy(palloc_array(ScanKeyData, node.key_count), node.keys, node.key_count * sizeof(ScanKeyData));
-    bool seeks_one_row = cursor_seeks_one_row(cursor);
-    /* A semi-join may be content with a search's first row. */
-    bool reads_all = run_ahead_rows(root, inner, run_ahead_fetched_count(root)) == ALL_ROWS;
-    Rows rows = {0};
-    for (int row = 0; row < outer.count && rows.count < BATCH_KEYS_MAX; row++) {
-        for (int i = 0; i < node.computed_count; i++) set_key(node, keys, i, outer.columns[i][row]);
-        Search search = search_for(searched_layout(node), keys, node.key_count);
-        if (search.count == 0) continue;
-        int earlier_count = rows.count;
-        bool is_whole = true;
-        /* A bitmap scan may leave out a search's sort, and then has the rows in another order. */
-        if (!search.is_exact || (search.sorting && !is_index_node(caller->node))) break;
-        if (seeks_one_row) {
-            if (search.count > 1 || !search.is_of_points || search.is_spread) break;
-            rows_add(&rows, (Row){.key = search.spans->first});
-        } else {
-            Bytes first = row == 0 ? cursor->page[cursor->position - 1].key : NO_BYTES;
-            is_whole = add_found_rows(&rows, cursor, search, first, reads_all ? BATCH_KEYS_MAX - rows.count : 1);
-        }
-        for (int i = earlier_count; i < rows.count; i++) pairs->outer_positions[i] = row;
-        if (!is_whole) break;
-    }
-    if (seeks_one_row && rows.count > 0) rows.count = transaction_get_some(cursor->view, rows.rows, rows.count);
-    return rows;
-}
-
-/* `runner` is the node that runs the subquery: the scan, or the join above it. */
-static Coming look_at_coming_searches(PlanState *root, Caller scan, PlanState *runner, Cursor *cursor,
-                                      bool may_repeat) {
-    Pairs pairs = {.join = join_above(root, &scan)};
-    if (!pairs.join.node || !scan.condition || (runner != scan.node && runner != pairs.join.node)) return (Coming){0};
-    int search_width = list_length(pairs.join.keys);
-    scan.keys = (List *)in_pair((Node *)scan.keys, &pairs.join);
-    scan.condition = (Expr *)in_pair((Node *)scan.condition, &pairs.join);
-    /* Memoize spares the scan an outer row that only equals an earlier one. */
-    if (scan.node != innerPlanState(pairs.join.node) && (!may_repeat || list_length(pairs.join.keys) > search_width))
-        return (Coming){0};
-    Origin origin = {.root = root};
-    List *traced = trace_keys(&origin, &scan, scan.starts_scan);
-    Expr *condition = origin_trace_in_caller(&origin, &scan, scan.condition, true);
-    if (!condition || origin.node != scan.node || origin.buffer) return (Coming){0};
-    pairs.outer = look_ahead_surely(root, &pairs.join, may_repeat);
-    pairs.outer_positions = palloc_array(int, BATCH_KEYS_MAX);
-    Look look = begin_look(origin, BATCH_KEYS_MAX, true);
-    look.pairs = &pairs;
-    take_rows(&look, cursor, cursor_expect(cursor, rows_of_coming_searches(root, &scan, cursor, &pairs)));
-    keep_passing_rows(&look.coming, condition, &origin);
-    return compute_all(traced, look.coming, &origin);
-}
-
-/* Returns the cursor of a running scan whose search is plain and short enough to be read again, and else NULL. */
-static Cursor *short_searcher(PlanState *node) {
-    ScanState *search = only_search_of(node);
-    if (!search || !table_is_stored(((ScanState *)node)->ss_currentRelation)) return NULL;
-    if (is_index_node(node) && !*index_node_of(search).scan) return NULL;
-    Cursor *cursor = cursor_of_scan(node);
-    if (!cursor->search.is_exact || cursor->source || cursor->skips_rows != IsA(node, IndexOnlyScanState)) return NULL;
-    if (cursor_seeks_one_row(cursor)) return cursor->skips_rows ? NULL : cursor;
-    bool is_plain = cursor->current && layout_has_plain_entries(layout_of_index(index_node_of(search).index));
-    return is_plain && cursor->found_count < BATCH_KEYS_MAX ? cursor : NULL;
-}
-
-static Coming if_complete(Coming coming, const Caller *caller) {
-    for (int i = 0; i < list_length(caller->keys) && coming.count > 0; i++) {
-        if (!coming.columns[i]) coming.count = 0;
-    }
-    return coming;
-}
-
-Coming look_ahead_surely(PlanState *root, const Caller *caller, bool may_repeat) {
-    int64 fetched_count = run_ahead_fetched_count(root);
-    if (!caller->subquery && run_ahead_rows(root, caller->node, fetched_count) == ALL_ROWS)
-        join_buffer_start(root, (NestLoopState *)caller->node, fetched_count);
-    else if (caller->input && caller->condition) subquery_buffer_start(root, caller->node, caller->input);
-    bool is_above_scan = IsA(caller->node, NestLoopState) && only_search_of(innerPlanState(caller->node));
-    Caller scan = is_above_scan ? caller_as_inner_scan(root, caller) : *caller;
-    Cursor *searcher = scan.node ? short_searcher(scan.node) : NULL;
-    Coming coming = searcher ? look_at_coming_searches(root, scan, caller->node, searcher, may_repeat) : (Coming){0};
-    return if_complete(coming.count > 1 ? coming : look_exactly(root, caller, BATCH_KEYS_MAX, false), caller);
-}
-
-/* Whether a look at a node begins with its present row, and leaves none out. */
-static bool shows_rows_in_turn(PlanState *node) {
-    return IsA(node, SeqScanState) || is_index_node(node) || IsA(node, BitmapHeapScanState) ||
-           IsA(node, FunctionScanState) || IsA(node, ValuesScanState) || IsA(node, SortState);
-}
-
-/* The plan may stop before these rows, so only cheap functions see them. */
-Coming look_ahead_in_turn(PlanState *root, const Caller *join) {
-    PlanState *below = IsA(join->input, SubqueryScanState) ? ((SubqueryScanState *)join->input)->subplan : NULL;
-    PlanState *source = below && IsA(below, SortState) ? below : join->input;
-    if (!shows_rows_in_turn(source)) return (Coming){0};
-    Origin origin = {.root = root};
-    List *traced = trace_keys(&origin, join, false);
-    Caller scan = caller_of_parent(root, join->input);
-    Expr *condition = scan.node ? origin_trace_in_caller(&origin, &scan, scan.condition, false) : NULL;
-    if (!condition || origin.node != source || origin.buffer) return (Coming){0};
-    Coming inputs = look_at(origin, BATCH_KEYS_MAX, true);
-    keep_passing_rows(&inputs, condition, &origin);
-    return if_complete(compute_all(traced, inputs, &origin), join);
-}
-
-static bool renew_batch(PlanState *node, void *context) {
-    bool is_stored = is_index_node(node) && table_is_stored(((ScanState *)node)->ss_currentRelation);
-    IndexScanDesc scan = is_stored ? *index_node_of((ScanState *)node).scan : NULL;
-    if (scan) pace_renew(&((Cursor *)scan->opaque)->pace);
-    return planstate_tree_walker(node, renew_batch, context);
-}
-
-void look_ahead_renew_batches(PlanState *node) { renew_batch(node, NULL); }
 
 /* Guesses from the rows that pass the whole filter of a table's scan further down, and so its policies. */
 static Coming look_behind_filter(PlanState *root, const Caller *caller, int count_max) {

@@ -25,17 +25,6 @@ static inline bool locks_or_writes(const PlannedStmt *statement) {
 void look_ahead_init(void);
 
 Coming look_ahead(PlanState *root, PlanState *node, List *expressions, int count_max);
-/* The caller's keys for just those coming rows for which it is sure to run its subquery or inner side; perhaps none. It may
- * start a buffer, which then shows more from the caller's next row on. `may_repeat`: it may also include rows that
- * the caller has had before, and that a Memoize above it will spare it.
- */
-Coming look_ahead_surely(PlanState *root, const Caller *caller, bool may_repeat);
-/* A nested loop's keys for its present outer row and the next ones, whether or not the plan will come to them. It has none
- * unless the outer side is a scan or a sort that has these rows at hand.
- */
-Coming look_ahead_in_turn(PlanState *root, const Caller *join);
-/* Has each scan in a plan that has missed the cache fetch a full batch with its next search. */
-void look_ahead_renew_batches(PlanState *node);
 /* Before the search of a join's inner scan or of a subquery: fetches the rows of its next searches too, if it misses.
  * A bitmap scan does so only if it has one plain search, and its statement locks or writes.
  */

@@ -14,8 +14,6 @@
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
-#include "optimizer/clauses.h"
-#include "optimizer/optimizer.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
@@ -286,12 +284,13 @@ static bool is_interpreted(Oid function, void *context) {
     return language != INTERNALlanguageId && language != ClanguageId;
 }
 
-bool interprets_rows(Node *expression, void *context) {
-    if (!expression) return false;
-    if (check_functions_in_node(expression, is_interpreted, NULL) &&
-        (plan_parameters_in(expression) || contain_var_clause(expression) || contain_agg_clause(expression)))
-        return true;
-    return expression_tree_walker(expression, interprets_rows, context);
+/* An error in a function in SQL or a procedural language can't be kept for later (error_catch_early). So a coming row
+ * must not be passed to one. A call like current_tenant() is the same for each row.
+ */
+static bool interprets_rows(Node *traced, void *context) {
+    if (!traced) return false;
+    if (check_functions_in_node(traced, is_interpreted, NULL) && plan_parameters_in(traced)) return true;
+    return expression_tree_walker(traced, interprets_rows, context);
 }
 
 Expr *origin_trace_in_caller(Origin *origin, const Caller *caller, Expr *expression, bool is_sure) {

@@ -29,10 +29,5 @@ Expr *origin_trace(Origin *origin, PlanState *node, Expr *expression);
 /* Like origin_trace, for an expression of a scan's caller. `is_sure`: the plan is going to compute it for the same rows. */
 Expr *origin_trace_in_caller(Origin *origin, const Caller *caller, Expr *expression, bool is_sure);
 
-/* Whether an expression passes a row's values to a function in SQL or a procedural language. An error there can't
- * be kept for later (error_catch_early), so it must get no coming row. A call like current_tenant() is the same for each.
- */
-bool interprets_rows(Node *expression, void *context);
-
 /* Gets the value of a constant, or of a parameter of the statement. False for any other expression. */
 bool constant_value(PlanState *node, Expr *expression, NullableDatum *value);

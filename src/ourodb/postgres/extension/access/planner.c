@@ -22,8 +22,8 @@
 #include "../transaction/transaction.h"
 #include "../write/builds.h"
 #include "cell_paths.h"
-#include "lifted_subqueries.h"
 #include "parallel_paths.h"
+#include "parallel_subqueries.h"
 #include "vector_costs.h"
 
 #include "access/genam.h"
@@ -535,7 +535,7 @@ static bool widen_listed_integers(Node *node, void *context) {
 static PlannedStmt *on_plan(Query *query, const char *text, int options, ParamListInfo parameters) {
     widen_listed_integers((Node *)query->jointree, NULL);
     PlannedStmt *plan = next_planner(query, text, options, parameters);
-    if (plan->parallelModeNeeded || (plan->rowMarks && plan->subplans)) subqueries_lift(plan);
+    if (plan->parallelModeNeeded) parallel_subqueries_lift(plan);
     return plan;
 }
 

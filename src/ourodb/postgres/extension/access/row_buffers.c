@@ -144,24 +144,6 @@ void row_buffer_fill(RowBuffer *buffer, TupleTableSlot *first, int count_max, Ro
     PG_END_TRY();
 }
 
-RowBuffer *row_buffer_copy(PlanState *node, TupleTableSlot *present, const PlanState *twin) {
-    const RowBuffer *from = row_buffer_of(twin);
-    Assert(!from || from->count - from->position < BATCH_KEYS_MAX);
-    RowBuffer *buffer = row_buffer_create(node, sizeof(RowBuffer));
-    make_room(buffer);
-    buffer->rows[buffer->count++] = ExecCopySlotMinimalTuple(present);
-    if (from && from->outcomes && from->position > 0) buffer->outcomes = from->outcomes + from->position - 1;
-    for (int position = from ? from->position : 0; from && position < from->count; position++)
-        buffer->rows[buffer->count++] = from->rows[position];
-    return buffer;
-}
-
-void row_buffer_discard(RowBuffer *buffer) {
-    buffer->position = buffer->count = 0;
-    buffer->has_ended = false;
-    buffer->error = NULL;
-}
-
 TupleTableSlot *row_buffer_take(RowBuffer *buffer) {
     Assert(!row_buffer_is_empty(buffer));
     ExecForceStoreMinimalTuple(buffer->rows[buffer->position++], buffer->slot, false);

@@ -8,12 +8,10 @@
 
 #include "nodes/execnodes.h"
 
-/* What an upsert's locked batch (upserts.c) has found for a row. */
+/* The row that an upsert's locked batch (upserts.c) has found in a new row's way. */
 typedef struct {
-    bool is_known;
-    bool has_conflict;
-    Oid table; /* These two name the row in its way. It has no key if it is an earlier row of the batch. */
-    Bytes key;
+    Oid table;
+    Bytes key; /* It has none if there is no such row, or if that is an earlier row of the batch. */
 } UpsertOutcome;
 
 typedef struct RowBuffer {
@@ -57,12 +55,6 @@ TupleTableSlot *row_buffer_pull(RowBuffer *buffer);
 
 /* Fills an empty buffer with the row that was just pulled, and with the next ones. `observe` may be NULL. */
 void row_buffer_fill(RowBuffer *buffer, TupleTableSlot *first, int count_max, RowObserver observe);
-
-/* Gives a node that never runs a buffer with the rows of its twin: `present`, and those in the twin's buffer. */
-RowBuffer *row_buffer_copy(PlanState *node, TupleTableSlot *present, const PlanState *twin);
-
-/* Forgets the rows and the error of a node that is going to restart. */
-void row_buffer_discard(RowBuffer *buffer);
 
 /* Takes the next row from a buffer that isn't empty. */
 TupleTableSlot *row_buffer_take(RowBuffer *buffer);

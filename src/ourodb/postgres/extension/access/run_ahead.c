@@ -11,7 +11,7 @@
 
 #include "../base/relations.h"
 #include "../transaction/statement.h"
-#include "change_order.h"
+#include "queue_joins.h"
 #include "row_buffers.h"
 
 #include "catalog/pg_inherits.h"
@@ -62,7 +62,7 @@ static bool reads_to_the_end(PlanState *node, PlanState *child) {
     /* A hash join may take its first outer row, and then find that it has no inner ones. */
     case T_HashJoinState: return ((HashJoinState *)node)->hj_HashTable != NULL;
     case T_NestLoopState:
-        return child == outerPlanState(node) ||
+        return child == outerPlanState(node) || queue_join_reads_all(node) ||
                (!((JoinState *)node)->single_match && ((JoinState *)node)->jointype != JOIN_ANTI);
     case T_WindowAggState: return !((WindowAggState *)node)->runcondition;
     default: return false;
@@ -94,7 +94,8 @@ static int64 rows_of_run_max(PlanState *node) {
     }
 }
 
-int64 results_of_outer_row_max(NestLoopState *join) {
+/* The most results that a nested loop gives for one outer row: at least 1, and ALL_ROWS if that is unknown. */
+static int64 results_of_outer_row_max(NestLoopState *join) {
     return join->js.single_match || join->js.jointype == JOIN_ANTI ? 1 : rows_of_run_max(innerPlanState(join));
 }
 
@@ -121,8 +122,7 @@ static int64 rows_of_child(const Readers *readers, PlanState *node, PlanState *c
     }
 }
 
-/* Returns the subquery through which a node runs this plan, or NULL if the plan is its child. */
-static SubPlan *subquery_of(PlanState *node, PlanState *plan) {
+SubPlan *subquery_of(PlanState *node, PlanState *plan) {
     foreach_node(SubPlanState, subquery, node->initPlan) {
         if (subquery->planstate == plan) return subquery->subplan;
     }
@@ -182,8 +182,6 @@ typedef struct {
     bool is_streamed;     /* And the rows that it sees there come one by one, between the rest of the plan's work. */
     bool is_inserted;     /* The search is below an INSERT, and not in the input that would run ahead of that INSERT. */
     bool runs_once;       /* The search is in a node that the plan never restarts. */
-    bool is_in_subquery;  /* The search is in the subquery of an expression, within the node that would run ahead. */
-    bool shows_pending;   /* The node's buffer shows its pending changes. */
     PlanState **followed; /* Gets the node for run_ahead_follows. NULL: no node is excused. */
     Bitmapset *varying;   /* The parameters that get new values between two rows of the node that runs ahead. */
 } Search;
@@ -225,7 +223,8 @@ static bool expression_has_effects(Node *node, Search *search) {
            expression_tree_walker(node, expression_has_effects, search);
 }
 
-List *expressions_of(Plan *plan) {
+/* Returns a node's expressions, but for the keys of indexes, hashes and merges, which are never volatile. */
+static List *expressions_of(Plan *plan) {
     List *expressions = list_make2(plan->targetlist, plan->qual);
     switch (nodeTag(plan)) {
     case T_FunctionScan: return lappend(expressions, ((FunctionScan *)plan)->functions);
@@ -290,16 +289,6 @@ bool expression_is_repeatable(EState *state, Node *expression) {
     return !holds_deeply(expression, &(DeepTest){state, contain_volatile_functions});
 }
 
-bool plan_is_repeatable(PlanState *node) {
-    return !holds_in_plan(node, &(DeepTest){node->state, contain_volatile_functions});
-}
-
-static bool never_holds(Node *expression) { return false; }
-
-bool expression_may_lock(EState *state, Node *expression) {
-    return holds_deeply(expression, &(DeepTest){state, never_holds});
-}
-
 static bool trigger_is_enabled(const Trigger *trigger) {
     bool is_replica = SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA;
     return trigger->tgenabled == TRIGGER_FIRES_ALWAYS ||
@@ -318,8 +307,10 @@ static int events_of(const ModifyTable *change) {
     }
 }
 
-/* AFTER triggers fire once the plan has ended, so they don't count. */
-bool runs_users_code_for_rows(const ResultRelInfo *target, int events) {
+/* Whether a table has triggers that fire before or instead of a row's change, or is foreign. `events` are TRIGGER_TYPEs.
+ * AFTER triggers fire once the plan has ended, so they don't count.
+ */
+static bool runs_users_code_for_rows(const ResultRelInfo *target, int events) {
     for (int i = 0; target->ri_TrigDesc && i < target->ri_TrigDesc->numtriggers; i++) {
         const Trigger *trigger = &target->ri_TrigDesc->triggers[i];
         int type = trigger->tgtype;
@@ -359,7 +350,8 @@ List *tables_locked_by(PlanState *node) {
     return tables;
 }
 
-bool plan_runs_node(PlanState *node, PlanState *sought) {
+/* Whether `sought` is this node, or one that it runs: below it, in a subquery, or in a WITH query that it scans. */
+static bool plan_runs_node(PlanState *node, PlanState *sought) {
     check_stack_depth();
     if (node == sought) return true;
     if (IsA(node, CteScanState) && plan_runs_node(((CteScanState *)node)->cteplanstate, sought)) return true;
@@ -386,104 +378,7 @@ static bool may_follow(const Search *search, PlanState *node, PlanState *change)
            !may_repeat_rows(outerPlanState(node), NULL);
 }
 
-/* A search for a way to a node that doesn't lead through `avoided`. */
-typedef struct {
-    PlanState *sought;
-    PlanState *avoided;
-    PlanState *parent;
-} Detour;
-
-static bool finds_detour(PlanState *node, Detour *above) {
-    check_stack_depth();
-    SubPlan *subquery = above->parent ? subquery_of(above->parent, node) : NULL;
-    if (node == above->avoided || (subquery && subquery->subLinkType == CTE_SUBLINK)) return false;
-    Detour detour = {above->sought, above->avoided, node};
-    if (IsA(node, CteScanState) &&
-        finds_detour(((CteScanState *)node)->cteplanstate, &(Detour){.sought = above->sought, above->avoided}))
-        return true;
-    return node == above->sought || planstate_tree_walker(node, finds_detour, &detour);
-}
-
-/* A search for a part of the statement that runs `other` between two rows of `node`. */
-typedef struct {
-    PlanState *root;
-    PlanState *node;
-    Detour other;
-    PlanState *parent;
-    PlanState *reader; /* The lowest node on the way down whose rows are read without a pause. NULL: there is none. */
-} Turns;
-
-/* The plan's root, and each change in WITH, which runs at the statement's end even if nobody reads it. */
-static List *tops_of(PlanState *root) { return lappend(list_copy(root->state->es_auxmodifytables), root); }
-
-static bool runs_anywhere(const Turns *turns) {
-    foreach_ptr(PlanState, top, tops_of(turns->root)) {
-        if (turns->other.avoided && plan_runs_node(turns->other.avoided, top)) continue;
-        if (finds_detour(top, &(Detour){.sought = turns->other.sought, turns->other.avoided})) return true;
-    }
-    return false;
-}
-
-static bool finds_turn(PlanState *node, Turns *above) {
-    check_stack_depth();
-    Turns turns = *above;
-    PlanState *parent = above->parent;
-    SubPlan *subquery = parent ? subquery_of(parent, node) : NULL;
-    if (subquery && subquery->subLinkType == CTE_SUBLINK) return false;
-    if (subquery ||
-        (parent && (reads_all_before_its_first_row(parent) || (parent == above->reader && IsA(parent, AppendState)))))
-        turns.reader = node;
-    if (node == turns.node) return turns.reader ? finds_detour(turns.reader, &turns.other) : runs_anywhere(&turns);
-    if (IsA(node, CteScanState)) {
-        /* If this scan may stop early, any part of the statement may run before the WITH goes on. */
-        bool reads_all = run_ahead_rows(turns.root, node, run_ahead_fetched_count(turns.root)) == ALL_ROWS;
-        Turns within = {turns.root, turns.node, turns.other, .reader = reads_all ? turns.reader : NULL};
-        if (finds_turn(((CteScanState *)node)->cteplanstate, &within)) return true;
-    }
-    turns.parent = node;
-    return planstate_tree_walker(node, finds_turn, &turns);
-}
-
-bool plan_may_take_turns(PlanState *root, PlanState *node, PlanState *other, PlanState *avoided) {
-    foreach_ptr(PlanState, top, tops_of(root)) {
-        if (finds_turn(top, &(Turns){root, node, {.sought = other, avoided}, .reader = top})) return true;
-    }
-    return false;
-}
-
-/* Whether two tests of a row's newer version could differ. The results of `top` are only the row's new values. */
-static bool has_volatile_conditions(PlanState *node, PlanState *top) {
-    check_stack_depth();
-    List *expressions = expressions_of(node->plan);
-    return contain_volatile_functions((Node *)(node == top ? list_delete_first(expressions) : expressions)) ||
-           planstate_tree_walker(node, has_volatile_conditions, top);
-}
-
-/* Whether an early choice of a MERGE's action is the executor's. */
-static bool has_repeatable_actions(ModifyTableState *change) {
-    ModifyTable *plan = (ModifyTable *)change->ps.plan;
-    foreach_ptr(List, actions, plan->mergeActionLists) {
-        foreach_node(MergeAction, action, actions) {
-            if (!expression_is_repeatable(change->ps.state, action->qual)) return false;
-        }
-    }
-    return expression_is_repeatable(change->ps.state, (Node *)plan->mergeJoinConditions);
-}
-
-/* Whether a node can notice a pending change only by coming to its row, which the table method then reports as changed.
- * A temporary table has PostgreSQL's methods. And a second scan of a WITH may run the node while the buffer doesn't fill.
- */
-static bool sees_pending_changes(const Search *search, PlanState *node, ModifyTableState *change) {
-    if (!search->shows_pending || outerPlanState(change) != search->ahead || change->operation == CMD_INSERT)
-        return false;
-    for (int i = 0; i < change->mt_nrels; i++) {
-        if (!table_is_stored(change->resultRelInfo[i].ri_RelationDesc)) return false;
-    }
-    if (plan_may_take_turns(search->root, &change->ps, node, search->ahead) ||
-        has_volatile_conditions(search->ahead, search->ahead) || !has_repeatable_actions(change))
-        return false;
-    return !IsA(node, ModifyTableState) || changes_commute((ModifyTableState *)node, change);
-}
+List *tops_of(PlanState *root) { return lappend(list_copy(root->state->es_auxmodifytables), root); }
 
 /* A node that locks or changes rows skips those that its own statement has changed already. So if another node changes
  * the same table, the order of the two decides the result. That order stays if the change runs ahead too.
@@ -496,7 +391,6 @@ static bool meets_other_change(const Search *search, PlanState *node) {
         if (other == node || !IsA(other, ModifyTableState) || has_ended(other)) continue;
         foreach_oid(table, tables_locked_by(other)) {
             if (!list_member_oid(tables, table) || plan_runs_node(search->ahead, other)) continue;
-            if (sees_pending_changes(search, node, (ModifyTableState *)other)) break;
             if (!may_follow(search, node, other)) return true;
             *search->followed = node;
         }
@@ -518,8 +412,7 @@ static bool node_has_effects(PlanState *node, Search *search) {
 
 static bool plan_has_effects(PlanState *node, Search *above);
 
-/* Adds the parameters that a node sets for each run of its child or subquery. */
-static Bitmapset *with_given_parameters(const Bitmapset *parameters, PlanState *node, const SubPlan *subquery) {
+Bitmapset *with_given_parameters(const Bitmapset *parameters, PlanState *node, const SubPlan *subquery) {
     Bitmapset *all = bms_copy(parameters);
     foreach_int(number, subquery ? subquery->parParam : NIL) all = bms_add_member(all, number);
     foreach_node(NestLoopParam, given, IsA(node, NestLoopState) ? ((NestLoop *)node->plan)->nestParams : NIL)
@@ -537,7 +430,6 @@ static bool child_has_effects(PlanState *child, Search *above) {
     Search search = *above;
     SubPlan *subquery = subquery_of(above->parent, child);
     search.runs_once &= !subquery && (child == outerPlanState(above->parent) || IsA(above->parent, SubqueryScanState));
-    search.is_in_subquery |= subquery && search.is_inside;
     if (search.is_inside) search.varying = with_given_parameters(search.varying, above->parent, subquery);
     /* Such a subquery runs once, and the plan waits for its end. */
     if (subquery && (subquery->setParam || subquery->useHashTable) && !subquery->parParam &&
@@ -563,8 +455,6 @@ static bool plan_has_effects(PlanState *node, Search *above) {
     if (search.is_inside && IsA(node, CteScanState)) {
         PlanState *query = ((CteScanState *)node)->cteplanstate;
         Search within = search;
-        /* The early test of a newer version would read the WITH while that is at work. */
-        within.shows_pending &= !search.is_in_subquery;
         within.runs_once = bms_is_empty(query->plan->extParam);
         if (plan_has_effects(query, &within)) return true;
     }
@@ -574,15 +464,6 @@ static bool plan_has_effects(PlanState *node, Search *above) {
 bool run_ahead_is_harmless(PlanState *root, PlanState *node) {
     scratch_begin();
     bool is_harmless = !plan_has_effects(root, &(Search){.root = root, .ahead = node});
-    scratch_end();
-    return is_harmless;
-}
-
-bool plan_is_without_effects(PlanState *root) { return run_ahead_is_harmless(root, NULL); }
-
-bool run_ahead_may_put_off_changes(PlanState *root, PlanState *node) {
-    scratch_begin();
-    bool is_harmless = !plan_has_effects(root, &(Search){root, node, .shows_pending = true});
     scratch_end();
     return is_harmless;
 }

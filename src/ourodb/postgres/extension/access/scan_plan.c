@@ -11,7 +11,6 @@
 #include "../transaction/buffer.h"
 #include "../transaction/statement.h"
 #include "appends.h"
-#include "dry_runs.h"
 #include "lock_ahead.h"
 #include "lock_buffers.h"
 #include "look_ahead.h"
@@ -37,9 +36,7 @@ typedef struct {
     bool skips_locked; /* The parent locks each row that the node returns, with SKIP LOCKED. */
     bool reads_all;
     bool fills_table;
-    bool is_dry_run;
     bool *needs_moment;
-    List **foreseen_locks;
     const CatalogVersion *catalog;
     Agg *aggregate; /* The parent node, if it is an aggregate. */
     PlanState *parent;
@@ -194,13 +191,11 @@ static void visit_scan(ScanState *node, Descent descent) {
     }
     if (descent.locks && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) plan.locker = node;
     if (descent.locks && descent.reads_all && IsA(node, BitmapHeapScanState)) plan.locker = node;
-    if (descent.skips_locked && !descent.is_dry_run && may_test_before_lock(node)) {
+    if (descent.skips_locked && may_test_before_lock(node)) {
         plan.skipper = node;
         plan.skip_locked = lock_first_free;
     }
-    /* Each page of a driving scan has its own batches of lookups, so a dry run doesn't begin with small pages again. */
-    bool drives_dry_run = descent.is_dry_run && IsA(node, SeqScanState) && !node->ps.plan->extParam;
-    if (descent.reads_all || drives_dry_run) plan.expected_rows = node->ps.plan->plan_rows;
+    if (descent.reads_all) plan.expected_rows = node->ps.plan->plan_rows;
     if (node->ps.qual || IsA(node, SampleScanState)) plan.limit = NULL;
     if (plan.keeping == KEEP_NONE) plan.unread_columns = unread_columns(node, descent.aggregate);
     if (IsA(node, SeqScanState) && node->ps.qual) plan.prefilter = prefilter_create(node);
@@ -211,7 +206,7 @@ static void visit_scan(ScanState *node, Descent descent) {
     plan.prefers_buffers = descent.plan.keeping == KEEP_NONE && plan.only_reads && !calls_users_functions(statement);
     plan.fills_table = descent.fills_table;
     plan.is_merged = descent.parent && IsA(descent.parent, MergeAppendState);
-    plan.lock_ahead = descent.is_dry_run ? dry_run_note_page : lock_rows_ahead;
+    plan.lock_ahead = lock_rows_ahead;
     plan.root = descent.root;
     plan.node = node;
     plan.catalog = *descent.catalog;
@@ -222,8 +217,6 @@ static void visit_scan(ScanState *node, Descent descent) {
     }
     Cursor *cursor = open_scan(node);
     cursor->plan = plan;
-    /* The real run has shown that many searches are coming, so the first one fetches a full batch. */
-    if (descent.is_dry_run) cursor->pace.searches = cursor->pace.searches_left = 1;
     if (descent.append) append_scans_add(descent.append, descent.child, cursor);
     cursor->borrowed->table = RelationGetRelid(node->ss_currentRelation);
 }
@@ -321,8 +314,8 @@ static void visit(PlanState *node, Descent descent) {
         return;
     }
     Walk walk = {node->state->es_subplanstates, descend(node, descent)};
-    if (!IsA(node, AppendState) && !descent.is_dry_run) {
-        walk.descent.plan.lock_buffer = lock_buffer_create(descent.root, node, descent.foreseen_locks);
+    if (!IsA(node, AppendState)) {
+        walk.descent.plan.lock_buffer = lock_buffer_create(descent.root, node);
         upsert_buffer_create(descent.root, node);
     }
     if (IsA(node, NestLoopState)) {
@@ -351,8 +344,6 @@ bool scan_plan_apply(QueryDesc *query, const CatalogVersion *catalog, bool owns_
     bool needs_moment = calls_users_functions(query->plannedstmt);
     Descent descent = {query->planstate, .plan.keeping = names_ctid(query->plannedstmt) ? KEEP_IDENTITY : KEEP_NONE};
     descent.needs_moment = &needs_moment;
-    descent.foreseen_locks = &(List *){NIL};
-    descent.is_dry_run = dry_run_has_query(query);
     descent.catalog = catalog;
     descent.fills_table = fills_table(query);
     MemoryContext caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
@@ -366,8 +357,8 @@ bool scan_plan_apply(QueryDesc *query, const CatalogVersion *catalog, bool owns_
     return needs_moment;
 }
 
-/* Among many servers, a plan that may read by a lock has started without its moment. If the moment has come since, it
- * may cover DDL that the plan lacks. A moment that is still open needs no check: on one server it had one at the start.
+/* A plan that may read by a lock has started without its moment. If the moment has come since, it may cover DDL that the
+ * plan lacks. A moment that is still open is checked when it comes.
  */
 static void check_late_moment(Cursor *cursor) {
     if (!moment_is_open(*cursor->view.moment))

@@ -21,6 +21,7 @@
 #include "../transaction/statement.h"
 #include "../write/conflicts.h"
 #include "../write/unique_checks.h"
+#include "lock_order.h"
 #include "methods.h"
 #include "new_rows.h"
 #include "row_buffers.h"
@@ -90,7 +91,6 @@ typedef struct {
     bool may_fill;
     bool has_peeked_in_vain;
     bool keeps_outcomes; /* They tell the subqueries of DO UPDATE and RETURNING their coming keys. */
-    bool is_asked_for_outcomes;
 } UpsertBuffer;
 
 /* A batch that meets a held key is tried again with so many times fewer rows. */
@@ -127,6 +127,7 @@ static List *upserts_of(PlanState *root) {
  */
 static bool may_fill(const UpsertBuffer *buffer) {
     PlanState *input = buffer->rows.node;
+    if (lock_order_is_strict(buffer->root, &buffer->node->ps)) return false;
     if (run_ahead_is_harmless(buffer->root, input)) return true;
     bool may_peek = ((ModifyTable *)buffer->node->ps.plan)->arbiterIndexes && drops_no_row(input) &&
                     !buffer->has_peeked_in_vain && list_length(upserts_of(buffer->root)) == 1;
@@ -525,8 +526,7 @@ static Conflicts find_conflicts(const Upsert *upsert) {
             Rows *rows = coming->unique->mode == LockTupleExclusive ? &conflicts.with_keys : &conflicts.without_keys;
             if (is_refused && stored_conflict(coming).value.data) rows_add(rows, stored_conflict(coming));
             if (is_refused && upsert->outcomes)
-                upsert->outcomes[row] =
-                    (UpsertOutcome){.has_conflict = true, coming->unique->share.table, key_of_conflict(coming)};
+                upsert->outcomes[row] = (UpsertOutcome){coming->unique->share.table, key_of_conflict(coming)};
         }
         for (int i = first; i < end && !is_refused; i++) ((ComingKey *)list_nth(keys, i))->value->is_taken = true;
     }
@@ -626,17 +626,6 @@ static bool note_vain_peek(ModifyTableState *node) {
     return true;
 }
 
-bool upserts_want_outcomes(ModifyTableState *node) {
-    UpsertBuffer *buffer = is_upsert(&node->ps) ? (UpsertBuffer *)row_buffer_of(outerPlanState(node)) : NULL;
-    if (!buffer || buffer->is_asked_for_outcomes) return false;
-    buffer->keeps_outcomes = buffer->is_asked_for_outcomes = true;
-    if (is_buffered(node) && buffer->rows.outcomes) return false;
-    note_vain_peek(node);
-    current_statement->batch_keys = NULL;
-    current_statement->unbatched_left = 0;
-    return true;
-}
-
 /* Returns the buffer if the batch can tell it the outcomes. It can't tell which of its own rows overlap. */
 static RowBuffer *keeper_of_outcomes(const Upsert *upsert) {
     UpsertBuffer *buffer = (UpsertBuffer *)row_buffer_of(outerPlanState(upsert->node));
@@ -652,13 +641,13 @@ static void keep_outcomes(RowBuffer *buffer, const Upsert *upsert) {
     for (int row = 0; row < upsert->rows.count && buffer->position - 1 + row < buffer->count; row++) {
         UpsertOutcome *kept = &buffer->outcomes[buffer->position - 1 + row];
         *kept = upsert->outcomes[row];
-        kept->is_known = true;
         kept->key = bytes_copy(buffer->memory, kept->key);
     }
 }
 
 static void begin_batch(Statement *statement, ModifyTableState *node, Relation table, const IndexLayout *searched) {
     bool updates = ((ModifyTable *)node->ps.plan)->onConflictAction == ONCONFLICT_UPDATE;
+    if (lock_order_is_strict(statement->plan, &node->ps)) return;
     /* Only the buffer has the keys that come from a sequence. */
     if (!is_buffered(node) && has_users_functions(table) && note_vain_peek(node)) return;
     for (int count_max = BATCH_KEYS_MAX; count_max > 0;) {

@@ -7,8 +7,5 @@
 /* Locks the keys of the coming rows, if that is due. Called before each search for a conflict. */
 void upserts_lock_ahead(Relation table, Relation index, const IndexValues *values);
 
-/* Has an upsert's buffer fill and keep the outcomes, from its next row on. False: it was asked before, or is no upsert. */
-bool upserts_want_outcomes(ModifyTableState *node);
-
 /* Gives the input of an INSERT with ON CONFLICT a row buffer. Leaves any other node alone. */
 void upsert_buffer_create(PlanState *root, PlanState *node);

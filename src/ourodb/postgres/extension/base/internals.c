@@ -23,7 +23,6 @@
  *   oids.c          moves the counter of OIDs                                    check_oid_counter
  *   scan_plan.c     opens scans in the executor's nodes                          check_scan_nodes
  *   row_buffers.c   replaces the function that gives a node's next row           only the tests
- *   dry_runs.c      does so too                                                  only the tests
  *   parallel_values.c  does so too                                               only the tests
  *   look_ahead.c    reads the results in the node of a function                  check_function_nodes
  *   activity.c      wraps the function that sends messages to the client         check_messages
@@ -73,8 +72,6 @@
  *   lock_modes.c           ModifyTable and LockRows choose rows, actions and modes as this file predicts them
  *   row_buffers.c          a plan can go on after an error of its own expressions
  *   run_ahead.c            each kind of node reads at least as many of its child's rows as this file expects
- *   dry_changes.c          ModifyTable computes its expressions in this order, and keeps its input row for EvalPlanQual
- *   dry_runs.c             a plan takes the same course twice, and the rollback of a subtransaction frees all that it has
  *   look_ahead.c           nodes of VALUES and aggregates show their next rows; operators fail without a leak
  *   launcher.c             a process that is taken from a lock's queue reports a deadlock
  *   launcher.c             a conflict with recovery ends a transaction with 40001

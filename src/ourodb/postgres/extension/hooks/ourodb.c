@@ -14,7 +14,6 @@
 
 #include "../access/ages.h"
 #include "../access/bitmap_scan.h"
-#include "../access/dry_runs.h"
 #include "../access/index_method.h"
 #include "../access/look_ahead.h"
 #include "../access/planner.h"
@@ -260,7 +259,6 @@ void _PG_init(void) {
     descriptors_init();
     index_method_init();
     look_ahead_init();
-    dry_runs_init();
     read_ahead_init();
     sizes_init();
     row_counts_init();

@@ -79,13 +79,6 @@ bool rows_lock_if_free(Rows rows, LockTupleMode mode, int flags);
 int pace_next(Pace *pace);
 /* Before pace_next, in a statement that locks or writes, once the scan has had a batch. */
 void pace_hurry(Pace *pace);
-/* Lets the next search begin a full batch, unless the cache has had everything so far. */
-static inline void pace_renew(Pace *pace) {
-    if (pace->searches == 0 && !pace->has_missed) return;
-    pace->searches = BATCH_KEYS_MAX;
-    pace->has_missed = true;
-    pace->debt = 0;
-}
 /* Notes that the scan has used so many keys. */
 static inline void pace_note(Pace *pace, int count) {
     pace->debt = Max(0, pace->debt - count);

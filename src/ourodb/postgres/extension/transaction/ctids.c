@@ -252,21 +252,17 @@ void ctids_discard(PipelineTurn turn, uint64 mark) {
 void ctids_confirm(void) { kept.provisional_count = 0; }
 
 /* A rollback to a savepoint removes own rows, and lets others rewrite the table. So a read counts only within its
- * subtransaction. The rollback of a dry run undoes nothing, so its reads count as those of the real run.
+ * subtransaction.
  */
-static SubTransactionId reading_subtransaction(void) {
-    return current_statement->foresee_lock ? current_statement->outer->subtransaction : GetCurrentSubTransactionId();
-}
-
 static bool is_last_moment(Moment moment) {
-    return moment == kept.last_moment && reading_subtransaction() == kept.moment_subtransaction;
+    return moment == kept.last_moment && GetCurrentSubTransactionId() == kept.moment_subtransaction;
 }
 
 /* A record has no room for a moment. So moments get numbers, and only the last is remembered. */
 static uint32 number_of_moment(Moment moment) {
     if (moment == MOMENT_NEW) return 0;
     if (!is_last_moment(moment)) kept.moment_number++;
-    kept.moment_subtransaction = reading_subtransaction();
+    kept.moment_subtransaction = GetCurrentSubTransactionId();
     kept.last_moment = moment;
     return kept.moment_number;
 }

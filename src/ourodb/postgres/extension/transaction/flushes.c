@@ -25,7 +25,6 @@ static struct {
     int64 count;
     Size bytes;
     bool follow_flush;
-    bool stay_once;
 } locks;
 
 /* From about the default's size on, a flushed key costs less than a key of an ordinary commit. */
@@ -43,13 +42,9 @@ static bool is_large(int64 count, Size bytes) {
     return count > most || (flush_keys > 0 && count > flush_keys) || bytes > FLUSH_FROM_BYTES;
 }
 
-void flushes_put_off(void) { locks.stay_once = true; }
-
 bool flushes_before_lock(const Pair *pairs, int count) {
     bool flushes = false;
-    if (locks.stay_once) {
-        locks.stay_once = false;
-    } else if (is_large(locks.count, locks.bytes)) {
+    if (is_large(locks.count, locks.bytes)) {
         locks.count = locks.bytes = 0;
         flushes = locks.follow_flush = locks.follow_flush || cluster_can(CAN_FLUSH_INTENTS);
         if (flushes) gateway_flush(NULL, 0);

@@ -14,9 +14,6 @@ void flushes_init(void);
  */
 bool flushes_before_lock(const Pair *pairs, int count);
 
-/* Keeps the locks in memory through the next request, so that those of the last one can still be given back. */
-void flushes_put_off(void);
-
 /* If the transaction has written many rows and index entries, sends them ahead to the nodes' disks as intents, and
  * notes their tables and indexes as flushed. Only the catalog may change later.
  */

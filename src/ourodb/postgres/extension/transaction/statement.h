@@ -4,7 +4,6 @@
 
 #include "../format/rows.h"
 
-#include "access/tableam.h"
 #include "utils/snapshot.h"
 
 /* How long the ctids of a scan's rows stay valid (ctids.h). */
@@ -14,12 +13,6 @@ typedef enum {
     KEEP_IDENTITY,     /* And the same version always gets the same ctid, which costs memory for each row. */
     KEEP_FOR_TRIGGERS, /* As KEEP_IDENTITY, but unlimited, like PostgreSQL's queue of trigger events. */
 } Keeping;
-
-/* How a dry run (dry_runs.h) answers a request for a row's lock: as the real run does, since the transaction holds the row;
- * with the version that was read; or with no row.
- */
-typedef enum { FORESEEN_AS_HELD, FORESEEN_AS_FREE, FORESEEN_AS_DELETED } ForeseenAnswer;
-typedef ForeseenAnswer (*LockForeseer)(Row row, LockTupleMode mode);
 
 typedef struct Statement {
     struct Statement *outer;
@@ -52,10 +45,6 @@ typedef struct Statement {
     List *copied;               /* The OIDs of the tables that COPY has filled. */
     bool is_target_empty;       /* COPY has found no stored row in any partition of its table. */
     List *truncated;            /* The tables that TRUNCATE is about to empty. */
-
-    /* While a lock buffer fills: what its changes make of a request for this version (pending_changes.h). Else NULL. */
-    TM_Result (*meet_pending_changes)(Relation table, Row row, LockTupleMode mode);
-    LockForeseer foresee_lock; /* NULL unless the plan is that of a dry run. */
 
     struct BatchKey *batch_keys; /* The keys of an upsert's batch (upserts.c), ascending. */
     int batch_key_count;

@@ -329,8 +329,6 @@ void transaction_give_back_earlier(Pair *pairs, int count) {
     give_back_of_call(pairs, count, transaction.lock_calls - 1);
 }
 
-uint32 transaction_lock_calls(void) { return transaction.lock_calls; }
-
 bool transaction_lock_rows(Row *rows, int count, LockTupleMode mode, int flags) {
     Row *read = memcpy(palloc_array(Row, count), rows, count * sizeof(Row));
     if (!transaction_lock_stored(rows, count, mode, flags | FLAG_IF_PRESENT)) return false;

@@ -63,9 +63,6 @@ void transaction_give_back(Pair *pairs, int count);
  */
 void transaction_give_back_earlier(Pair *pairs, int count);
 
-/* A number that rises with each successful transaction_lock_stored. */
-uint32 transaction_lock_calls(void);
-
 /* Copies a write into the buffer; NO_BYTES deletes. The commit locks the key if the transaction has not. */
 void transaction_put(Bytes key, Bytes value);
 

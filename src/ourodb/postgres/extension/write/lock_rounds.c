@@ -11,14 +11,13 @@
 #include "../base/release.h"
 #include "../scan/prefetch.h"
 #include "../transaction/buffer.h"
-#include "../transaction/flushes.h"
 #include "taken_rows.h"
 
 #include "access/xact.h"
 #include "utils/snapmgr.h"
 
 /* A request has one mode, and only the last successful request can be given back. So a round has at most two. */
-enum { ROUND_MODES_MAX = 2, ROUND_RESULTS_MAX = ROUND_MODES_MAX * BATCH_KEYS_MAX };
+enum { ROUND_MODES_MAX = 2 };
 
 /* Held rows often come together, and a refused request costs as much as it has rows. So after a held row, the rounds
  * begin small, and each is this many times as large as the last.
@@ -105,8 +104,6 @@ static void judge_answer(ComingLocks coming, List *locks, Rows answer) {
     foreach_ptr(RowLock, lock, locks) {
         Row *now = row_of(answer, lock);
         bool is_outdated = lock->is_for_this_version && !row_is_version(lock->row, now->value);
-        /* Once it is given back, only a verdict shows that the row has changed. */
-        if (is_outdated && lock->steers) lock->verdict = ROW_IS_REPLACED;
         is_needed[now - answer.rows] |=
             lock->verdict == ROW_IS_UNJUDGED && !is_outdated && !follows_lost_row(coming, lock);
     }
@@ -134,7 +131,6 @@ static bool lock_all(ComingLocks coming, List *modes) {
         List *locks = with_mode(missing, mode);
         Rows rows = rows_of(locks);
         if (rows.count == 0) continue;
-        if (coming.may_be_undone && earlier.count > 0) flushes_put_off();
         if (!transaction_lock_stored(rows.rows, rows.count, mode, FLAG_NO_WAIT | FLAG_IF_PRESENT)) {
             transaction_give_back(earlier.rows, earlier.count);
             return false;
@@ -158,13 +154,13 @@ static int lock_first_results(ComingLocks coming, Contention *contention) {
 }
 
 int lock_round_until_held(ComingLocks coming, Contention *contention) {
-    if (contention->count_max == 0) contention->count_max = ROUND_RESULTS_MAX;
+    if (contention->count_max == 0) contention->count_max = BATCH_KEYS_MAX;
     scratch_begin();
     int count = lock_first_results(coming, contention);
     scratch_end();
     bool was_halving = contention->suspect_count > 0;
     contention->suspect_count = Max(0, contention->suspect_count - count);
-    contention->count_max = Min(ROUND_GROWTH * (was_halving ? 1 : contention->count_max), ROUND_RESULTS_MAX);
+    contention->count_max = Min(ROUND_GROWTH * (was_halving ? 1 : contention->count_max), BATCH_KEYS_MAX);
     return count;
 }
 
@@ -180,7 +176,7 @@ static void keep_outdated(List *skipped) {
 }
 
 /* Locks the free ones among the rows of one table of the plan. The answer doesn't tell held rows from deleted ones. */
-static bool lock_free_rows(ComingLocks coming, int place, bool keeps_last_request) {
+static bool lock_free_rows(ComingLocks coming, int place) {
     List *locks = NIL;
     foreach_ptr(RowLock, lock, missing_locks(coming.locks + place, coming.count, coming.width)) {
         if (!follows_lost_row(coming, lock)) locks = lappend(locks, lock);
@@ -189,14 +185,12 @@ static bool lock_free_rows(ComingLocks coming, int place, bool keeps_last_reques
     LockTupleMode mode = ((RowLock *)linitial(locks))->mode;
     locks = with_mode(locks, mode);
     Rows rows = rows_of(locks);
-    if (keeps_last_request) flushes_put_off();
     if (!transaction_lock_first_free(rows.rows, rows.count, mode, rows.count)) return false;
     judge_answer(coming, locks, rows);
     List *skipped = NIL;
     foreach_ptr(RowLock, lock, locks) {
         if (lock->verdict != ROW_IS_DELETED) continue;
         lock->verdict = ROW_IS_SKIPPED;
-        skipped_row_count++;
         skipped = lappend(skipped, lock);
     }
     if (skipped && IsolationUsesXactSnapshot()) keep_outdated(skipped);
@@ -210,71 +204,7 @@ bool lock_round_skipping_held(ComingLocks coming) {
     if (!release_allows(CAN_LOCK_FIRST_FREE_BATCHES)) return false;
     scratch_begin();
     bool is_done = true;
-    uint32 calls = transaction_lock_calls();
-    for (int place = 0; place < coming.width && is_done; place++)
-        is_done = lock_free_rows(coming, place, coming.may_be_undone && transaction_lock_calls() != calls);
+    for (int place = 0; place < coming.width && is_done; place++) is_done = lock_free_rows(coming, place);
     scratch_end();
     return is_done;
-}
-
-bool row_locks_have_changed(const RowLock *result, int width) {
-    for (int i = 0; i < width; i++) {
-        BufferItem *item = result[i].row.value.data ? buffer_find(result[i].row.key) : NULL;
-        if (item_is_held(item, LockTupleKeyShare) && !row_is_version(result[i].row, item->grant->stored)) return true;
-    }
-    return false;
-}
-
-static bool changes_course(ComingLocks coming, const RowLock *result) {
-    for (int i = 0; i < coming.width && !coming.drops_lost; i++) {
-        if (result->steers && result[i].verdict != ROW_IS_UNJUDGED) return true;
-    }
-    return result->steers && row_locks_have_changed(result, coming.width);
-}
-
-/* Gives back the keys of sorted locks that no lock before `end` has. */
-static void give_back_from(List *locks, const RowLock *end) {
-    Rows later = {0};
-    const RowLock *last = NULL;
-    foreach_ptr(RowLock, lock, locks) {
-        if (lock >= end && !(last && bytes_equal(last->row.key, lock->row.key))) rows_add(&later, lock->row);
-        last = lock;
-    }
-    transaction_give_back(later.rows, later.count);
-}
-
-/* The earlier of two requests can be given back only after the whole of the later one. */
-static void give_back_both(List *locks) {
-    Rows rows = rows_of(locks);
-    transaction_give_back(rows.rows, rows.count);
-    rows = rows_of(locks);
-    transaction_give_back_earlier(rows.rows, rows.count);
-}
-
-static bool any_steers(ComingLocks coming) {
-    for (int i = 0; i < coming.count; i++) {
-        if (coming.locks[i * coming.width].steers) return true;
-    }
-    return false;
-}
-
-int lock_round_until_changed(ComingLocks coming, Contention *contention, bool skips_held) {
-    scratch_begin();
-    coming.may_be_undone = any_steers(coming);
-    List *missing = missing_locks(coming.locks, coming.count * coming.width, 1);
-    uint32 calls = transaction_lock_calls();
-    bool has_skipped = skips_held && contention->suspect_count == 0 && lock_round_skipping_held(coming);
-    int count = has_skipped ? coming.count : lock_round_until_held(coming, contention);
-    int kept = 1;
-    while (kept < count && !changes_course(coming, &coming.locks[(kept - 1) * coming.width])) kept++;
-    bool starts_again = kept < count && transaction_lock_calls() - calls > 1;
-    if (starts_again) give_back_both(missing);
-    else if (kept < count) give_back_from(missing, &coming.locks[kept * coming.width]);
-    scratch_end();
-    if (starts_again) {
-        coming.count = kept;
-        kept = lock_round_until_changed(coming, &(Contention){.count_max = 0}, skips_held);
-    }
-    if (kept < count) *contention = (Contention){.count_max = ROUND_GROWTH};
-    return kept;
 }

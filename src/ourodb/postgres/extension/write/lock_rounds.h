@@ -17,7 +17,6 @@ typedef struct {
     LockTupleMode mode;
     bool is_uncertain;        /* Only the executor can tell whether it locks the row, or in which mode. */
     bool is_for_this_version; /* For a newer version, the executor may take a weaker lock. */
-    bool steers;              /* In a result's first lock: which rows come later depends on the result's versions. */
     RowVerdict verdict;
 } RowLock;
 
@@ -25,10 +24,8 @@ typedef struct {
 typedef struct {
     RowLock *locks;
     int width;
-    int count;       /* The number of results. At most BATCH_KEYS_MAX of them have a lock in the same mode. */
+    int count;       /* The number of results: at most BATCH_KEYS_MAX. */
     bool is_changed; /* The plan changes each row, so a row's later results take no lock. */
-    bool drops_lost; /* The plan passes a result whose row is deleted or skipped, and still comes to all later ones. */
-    bool may_be_undone; /* Both requests of a round may have to be given back. */
 } ComingLocks;
 
 /* What a plan's requests have shown about the rows that others hold. It begins zeroed. */
@@ -49,12 +46,3 @@ int lock_round_until_held(ComingLocks coming, Contention *contention);
  * now, so the caller has to use lock_round_until_held.
  */
 bool lock_round_skipping_held(ComingLocks coming);
-
-/* Like either of these, for results that the plan reaches only if those that steer are as it has read them.
- * The round ends with the first that isn't, and keeps no lock of a later one. If any steers, the round may
- * take at most two requests, with no row in common.
- */
-int lock_round_until_changed(ComingLocks coming, Contention *contention, bool skips_held);
-
-/* Whether the transaction holds one of a result's rows in a newer version than the plan has read. */
-bool row_locks_have_changed(const RowLock *result, int width);

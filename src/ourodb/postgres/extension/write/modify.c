@@ -106,13 +106,6 @@ static TM_Result take_own(const Attempt *attempt, const BufferItem *item) {
 /* Locks a version, and answers as a heap would: the executor has a different course for each result. */
 static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *failure) {
     Row row = attempt->row;
-    TM_Result result = TM_Ok;
-    if (current_statement->meet_pending_changes)
-        result = current_statement->meet_pending_changes(attempt->table, row, attempt->mode);
-    if (result != TM_Ok) {
-        *failure = (TM_FailureData){.ctid = *ctid, .xmax = GetCurrentTransactionId(), .cmax = attempt->command};
-        return result;
-    }
     entries_before_change(attempt->table, row);
     *failure = (TM_FailureData){.ctid = *ctid, .cmax = InvalidCommandId};
     BufferItem *item = buffer_find(row.key);
@@ -120,6 +113,7 @@ static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *
     Write *successor = NULL;
     for (; own && !row_is_version(row, own->value); own = own->older) successor = own;
     if (own && own->seen_from > attempt->command) return TM_Invisible;
+    TM_Result result = TM_Ok;
     /* The plan skips a version that the transaction has ended, so its lock stays as weak as it is. */
     Attempt needed = *attempt;
     if (successor) needed.mode = LockTupleKeyShare;
@@ -360,18 +354,6 @@ static TM_Result follow_own_changes(Row row, TM_FailureData *failure) {
 TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot, CommandId command,
                       LockTupleMode mode, LockWaitPolicy policy, uint8 flags, TM_FailureData *failure) {
     scratch_begin();
-    if (current_statement->foresee_lock) {
-        Row read = ctid_row(table, ctid);
-        ForeseenAnswer answer = current_statement->foresee_lock(read, mode);
-        if (answer != FORESEEN_AS_HELD) {
-            *failure = (TM_FailureData){.ctid = *ctid, .cmax = InvalidCommandId};
-            row_show(RelationGetRelid(table), read.value, ctid, slot);
-            scratch_end();
-            return answer == FORESEEN_AS_FREE ? TM_Ok : TM_Deleted;
-        }
-        /* SKIP LOCKED would note the row as taken by a subtransaction that is going to be rolled back. */
-        policy = LockWaitBlock;
-    }
     if (current_statement->spared_version) undo_lock_of_delete(ctid_row(table, ctid), mode);
     Attempt attempt = {table, ctid_row(table, ctid), command, mode, policy == LockWaitBlock, NULL};
     if (needs_settled_claims(attempt.row, mode, flags)) claims_settle();
@@ -379,7 +361,6 @@ TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, Tuple
     TM_Result result = policy == LockWaitSkip ? taken_rows_add(table, asked, mode) : TM_Ok;
     if (result == TM_Ok) result = take(&attempt, ctid, failure);
     if (result != TM_Ok && policy == LockWaitSkip) taken_rows_remove(asked);
-    if (result == TM_WouldBlock) skipped_row_count++;
     if (result == TM_WouldBlock && IsolationUsesXactSnapshot() && is_outdated(asked, mode))
         ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
                 errmsg("could not serialize access due to concurrent update"));
@@ -395,11 +376,6 @@ TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, Tuple
     }
     if (result == TM_Ok) ctid_note_lock(attempt.row);
     row_show(RelationGetRelid(table), attempt.row.value, ctid, slot);
-    /* An upsert, which passes no flags, would have found the version that the pending change is going to write. */
-    if (result == TM_SelfModified && flags == 0 && current_statement->meet_pending_changes) {
-        stamp(table, slot, *ctid, command, false);
-        result = TM_Invisible;
-    }
     scratch_end();
     return result;
 }

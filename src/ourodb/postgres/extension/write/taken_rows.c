@@ -33,7 +33,6 @@ static struct Place {
     Note note;
 } *places;
 
-uint32 skipped_row_count;
 static uint64 last_taker;
 
 void taken_rows_init(void) {

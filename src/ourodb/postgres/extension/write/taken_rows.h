@@ -6,9 +6,6 @@
 
 #include "access/tableam.h"
 
-/* Rises whenever this backend passes a row because of SKIP LOCKED. */
-extern uint32 skipped_row_count;
-
 void taken_rows_init(void);
 
 /* Notes a row before its lock is requested. TM_WouldBlock: another transaction holds this version of the row, or is

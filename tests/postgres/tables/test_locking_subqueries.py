@@ -1,8 +1,7 @@
-"""A subquery locks its rows in batches in any plan, since a dry run foresees them.
+"""A subquery that restarts holds the rows that it holds on PostgreSQL, in any plan and during each wait.
 
-If this fails, a statement holds a row that PostgreSQL leaves free, shows that its plan has run twice, or sends a
-request for each row. Series drive all plans, so that both servers come to the rows in one order. Which row a subquery
-locks next depends on the column ``n`` of those before.
+If this fails, a statement holds a row that PostgreSQL leaves free. Series drive all plans, so that both servers come to
+the rows in one order. Which row a subquery locks next depends on the column ``n`` of those before.
 """
 
 from __future__ import annotations
@@ -12,7 +11,6 @@ import random
 import pytest
 from tests.postgres.differential.comparison import assert_same
 from tests.postgres.tables.lock_scripts import LOOPS, each_alone, free, tables
-from tests.postgres.tables.sessions import TIMEOUT_S, blocked, outcome, requests_of, run
 
 K, J = "generate_series(1, {count}) k", "generate_series(1, {count}) j"
 ONLY = "SET LOCAL enable_nestloop = off; SET LOCAL enable_{}join = on"
@@ -57,14 +55,14 @@ STATEMENTS = {
         WHERE id = ANY (ARRAY(SELECT k FROM {K} WHERE {CHAINED} = 0)) RETURNING id""",
     "the transaction's own versions": f"UPDATE t SET rank = 0; SELECT k, {CHAINED} FROM {K}",
 }
-WAIT_ELSEWHERE = "a condition after another", "the transaction's own versions"
-"""In the first, one subquery has its own batches, which run ahead of the other's waits. The second waits in UPDATE."""
+WAITS_ELSEWHERE = "the transaction's own versions"
+"""It would wait in its UPDATE."""
 MODES = "UPDATE", "NO KEY UPDATE", "SHARE", "KEY SHARE"
 FEW = 30
 
 
-def statement_of(name: str, count: int = FEW, mode: str = "UPDATE") -> str:
-    return STATEMENTS[name].format(count=count, mode=mode)
+def statement_of(name: str, mode: str) -> str:
+    return STATEMENTS[name].format(count=FEW, mode=mode)
 
 
 def compare(url: str, plain_url: str, steps: str) -> None:
@@ -100,7 +98,7 @@ def test_each_plan_holds_the_rows_that_postgresql_does(request, plain_url, bound
 @pytest.mark.parametrize(("bounds", "seed"), [("url", 1), ("tiny_url", 2)])
 def test_rows_that_others_change_give_each_plan_postgresqls_course(request, plain_url, bounds, seed):
     draw = random.Random(seed)
-    names = [name for name in STATEMENTS if name not in WAIT_ELSEWHERE]
+    names = [name for name in STATEMENTS if name != WAITS_ELSEWHERE]
     steps = [disturbed(statement_of(name, mode=draw.choice(MODES)), draw) for name in names]
     compare(request.getfixturevalue(bounds), plain_url, "\n    ".join(steps))
 
@@ -140,7 +138,7 @@ ENDS = each_alone(
     f"SELECT (SELECT n FROM t WHERE id = k + 5 + {N_OF_CHAINED} FOR KEY SHARE) FROM {SERIES}",
     shown=("t", "u"),
 )
-"""A reader that stops early, errors, functions that give another value the second time, and changes of locked rows."""
+"""A reader that stops early, errors, volatile functions, and changes of locked rows."""
 HELD = "B> BEGIN; SELECT FROM t WHERE id IN (4, 21) FOR UPDATE\n    " + each_alone(
     PAIRS.format(mode="UPDATE SKIP LOCKED"),
     PAIRS.replace("(j + k) / 2", "(j + k) / 2 + 5").format(mode="UPDATE SKIP LOCKED"),
@@ -157,7 +155,23 @@ UNREAD_CHANGE_COMES_LAST = f"""B> BEGIN; SELECT FROM t WHERE id = 20 FOR UPDATE
     {free("t", "u")}
     B> COMMIT
     {free("t", "u")}"""
+TARGETS_IN_TURN = "\n    ".join(
+    f"""B> BEGIN; SELECT FROM t WHERE id = 20 FOR UPDATE
+    BEGIN; {statement}
+    {free("t", "u")}
+    B> COMMIT
+    {free("t", "u")}
+    ROLLBACK"""
+    for statement in (
+        "UPDATE u SET n = 1 WHERE EXISTS (SELECT FROM t WHERE id = u.id FOR UPDATE)",
+        "DELETE FROM u WHERE id > 0 RETURNING (SELECT n FROM t WHERE id = u.id FOR SHARE)",
+        "SELECT id FROM u WHERE EXISTS (SELECT FROM t WHERE id = u.id FOR SHARE) ORDER BY id FOR UPDATE",
+        f"UPDATE u SET n = 1 FROM {SERIES}, LATERAL (SELECT id FROM t WHERE id = k FOR UPDATE) l WHERE u.id = l.id + 0",
+    )
+)
+"""While the subquery waits, the statement holds the earlier rows of ``u``, and none of the later ones."""
 SCRIPTS = {
+    "targets in their turn": TARGETS_IN_TURN,
     "ends": ENDS,
     "held rows": HELD,
     "a skipped row that is free later": SKIPPED_THEN_FREE,
@@ -167,88 +181,5 @@ SCRIPTS = {
 
 @pytest.mark.parametrize("bounds", ["url", "tiny_url"])
 @pytest.mark.parametrize("name", SCRIPTS)
-def test_a_dry_run_locks_no_row_that_the_real_run_leaves(request, plain_url, bounds, name):
+def test_no_row_is_locked_that_postgresql_leaves_free(request, plain_url, bounds, name):
     compare(request.getfixturevalue(bounds), plain_url, SCRIPTS[name])
-
-
-MANY = 3000
-
-
-@pytest.fixture
-def filled(url, connect):
-    one = connect(url)
-    run(one, f"{tables(MANY + 10)}; {FUNCTIONS}; {LOOPS}")
-    return one
-
-
-def test_no_plan_sends_a_request_for_each_row(filled):
-    requests = {}
-    for name in STATEMENTS:
-        before, _, statement = statement_of(name, MANY).rpartition(";")
-        run(filled, f"BEGIN; SELECT sum(n) FROM t; SELECT sum(n) FROM u; {before}")
-        requests[name] = requests_of(filled, statement)
-        run(filled, "ROLLBACK")
-    assert {name: count for name, count in requests.items() if count > MANY / 50} == {}
-
-
-def test_the_batches_go_on_behind_rows_that_others_have_changed(url, connect, filled):
-    holder = connect(url)
-    run(holder, "BEGIN; UPDATE t SET n = 1 WHERE id = 200; DELETE FROM t WHERE id IN (2, 400)")
-    statement = statement_of("one subquery after another", 600)
-    future = blocked(filled, f"EXPLAIN (ANALYZE, FORMAT JSON) {statement}", holder)
-    run(holder, "COMMIT")
-    [([report],)] = future.result(TIMEOUT_S)
-    # The statement locks 1,200 rows. How soon it can afford each further dry run depends on the processor.
-    assert report["Store Requests"] < 600
-
-
-def test_the_client_hears_nothing_of_a_dry_run(filled):
-    """With the least work_mem, both runs' sorts have temporary files, of whose leak the commit would warn."""
-    run(
-        filled,
-        """CREATE FUNCTION loud(k int) RETURNS int STABLE LANGUAGE plpgsql
-        AS $$BEGIN IF k % 1000 = 0 THEN RAISE NOTICE '%', k; END IF; RETURN k; END$$; SET work_mem = 64""",
-    )
-    filled.notices.clear()
-    query = f"SELECT loud(k), {CHAINED} FROM {K} ORDER BY 2, 1".format(count=MANY, mode="UPDATE")
-    assert len(run(filled, query)) == MANY
-    assert filled.notices == [f"NOTICE:  {k}\n" for k in (1000, 2000, 3000)]
-    assert run(filled, "SHOW client_min_messages") == [("notice",)]
-
-
-def test_the_list_of_locks_needs_no_temporary_file(filled):
-    query = f"SELECT count({N_OF_CHAINED}) FROM (SELECT generate_series(1, {MANY}) k) x"
-    assert run(filled, f"SET work_mem = 64; SET temp_file_limit = 0; {query}") == [(MANY,)]
-
-
-@pytest.mark.parametrize(
-    "query",
-    [
-        f"SELECT CASE WHEN k > 40 THEN dear(k) END, {N_OF_CHAINED} FROM generate_series(1, 140) k",
-        f"SELECT {N_OF_CHAINED} FROM (SELECT dear(i) k FROM generate_series(1, 100) i ORDER BY 1) x",
-    ],
-    ids=["between the locks", "before the first lock"],
-)
-def test_a_dry_run_that_would_cost_more_than_it_saves_is_given_up(filled, query):
-    """The query calls the function 100 times. PostgreSQL's count of its calls includes those in dry runs."""
-    run(
-        filled,
-        """CREATE FUNCTION dear(k int) RETURNS int STABLE LANGUAGE plpgsql
-        AS $$BEGIN RETURN (SELECT k + 0 * count(*) FROM generate_series(1, 200000)); END$$""",
-    )
-    run(filled, "BEGIN; SET LOCAL track_functions = pl")
-    run(filled, query)
-    [(calls,)] = run(filled, "SELECT pg_stat_get_xact_function_calls('dear'::regproc)")
-    assert 100 <= calls < 150
-
-
-def test_a_timeout_during_a_dry_run_ends_the_statement(filled):
-    """Only the dry run is read-only, and so only it sleeps."""
-    run(
-        filled,
-        """CREATE FUNCTION nap(k int) RETURNS int STABLE LANGUAGE plpgsql AS $$BEGIN
-        IF current_setting('transaction_read_only')::bool THEN PERFORM pg_sleep(60); END IF; RETURN k; END$$""",
-    )
-    query = f"SELECT nap(k), {CHAINED} FROM {K}".format(count=100, mode="UPDATE")
-    assert outcome(filled, f"SET LOCAL statement_timeout = '1s'; {query}") == "57014"
-    assert run(filled, "UPDATE t SET n = 1 WHERE id <= 100") == 100

@@ -1,7 +1,7 @@
-"""A subquery also locks in batches in the expressions of a change: in MERGE, ON CONFLICT, RETURNING and checks.
+"""A subquery locks as on PostgreSQL in the expressions of a change: in MERGE, ON CONFLICT, RETURNING and checks.
 
-If this fails, a dry run has computed a row otherwise than the executor, so that the statement holds other rows than on
-PostgreSQL, or it sends a request for each row. The table ``w`` has even keys, and its ``r`` names rows of ``t``.
+If this fails, a statement holds other rows than on PostgreSQL, at its end or during a wait. The table ``w`` has even
+keys, and its ``r`` names rows of ``t``.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import random
 import pytest
 from tests.postgres.differential.comparison import assert_same
 from tests.postgres.tables.lock_scripts import LOOPS, each_alone, free, tables
-from tests.postgres.tables.sessions import requests_of, run
+from tests.postgres.tables.sessions import run
 
 SERIES = "generate_series(1, {count}) k"
 TARGETS = """CREATE TABLE w (id int PRIMARY KEY, code int UNIQUE, r int, v int,
@@ -79,7 +79,7 @@ STATEMENTS = {
 }
 MODES = "UPDATE", "NO KEY UPDATE", "SHARE", "KEY SHARE"
 SHOWN = "t", "u", "w"
-FEW, MANY = 40, 3000
+FEW = 40
 
 
 def setup(count: int) -> str:
@@ -105,7 +105,7 @@ def disturbed(statement: str, draw: random.Random) -> str:
         SELECT FROM w WHERE id = {held} FOR NO KEY UPDATE; INSERT INTO w VALUES ({held + 1}, {held + 1}, 1);
         UPDATE t SET n = 1, code = -code WHERE id = {steering}; DELETE FROM t WHERE id = {gone}
     BEGIN; {statement}
-    {free("t", "u")}
+    {free(*SHOWN)}
     B> COMMIT
     {free(*SHOWN)}
     ROLLBACK; DELETE FROM t; DELETE FROM w; INSERT INTO t SELECT i, i, -i, 0 FROM generate_series(1, {FEW + 10}) i;
@@ -149,12 +149,12 @@ ENDS = [
 
 
 @pytest.mark.parametrize("bounds", ["url", "tiny_url"])
-def test_a_dry_run_ends_where_it_cannot_follow_the_change(request, plain_url, bounds):
+def test_errors_triggers_and_own_changes_leave_postgresqls_locks(request, plain_url, bounds):
     texts = [text.format(count=FEW, mode="UPDATE") for text in ENDS]
     compare(request.getfixturevalue(bounds), plain_url, each_alone(*texts, shown=SHOWN))
 
 
-def test_only_the_real_run_waits_for_a_partition(url, plain_url):
+def test_a_wait_for_a_partition_holds_no_later_row(url, plain_url):
     insert = f"INSERT INTO q SELECT -k, k / 30, k FROM {SERIES} RETURNING {chained('q.r')}"
     compare(
         url,
@@ -167,23 +167,6 @@ def test_only_the_real_run_waits_for_a_partition(url, plain_url):
     )
 
 
-@pytest.fixture
-def filled(url, connect):
-    one = connect(url)
-    run(one, setup(MANY))
-    return one
-
-
-def test_no_change_sends_a_request_for_each_row(filled):
-    requests = {}
-    for name, text in STATEMENTS.items():
-        before, _, statement = text.format(count=MANY, mode="UPDATE").rpartition(";")
-        run(filled, f"BEGIN; SELECT sum(n) FROM t; SELECT sum(n) FROM u; {before}")
-        requests[name] = requests_of(filled, statement)
-        run(filled, "ROLLBACK")
-    assert {name: count for name, count in requests.items() if count > MANY / 25} == {}
-
-
 @pytest.mark.parametrize(
     "statement",
     [
@@ -193,15 +176,14 @@ def test_no_change_sends_a_request_for_each_row(filled):
     ids=["merge", "upsert"],
 )
 def test_a_function_gets_no_row_that_a_policy_withholds(either_url, connect, statement):
-    """A notice of level INFO reaches the client even from a dry run."""
     one = connect(either_url)
     run(
         one,
         f"""BEGIN; {setup(FEW)}; CREATE FUNCTION tell(id int) RETURNS int STABLE LANGUAGE plpgsql
         AS $$BEGIN RAISE INFO '%', id; RETURN 0; END$$; ALTER TABLE w ENABLE ROW LEVEL SECURITY;
         CREATE POLICY reads ON w FOR SELECT USING (true); CREATE POLICY inserts ON w FOR INSERT WITH CHECK (true);
-        CREATE POLICY updates ON w FOR UPDATE USING (id <> 30); CREATE ROLE dry_clerk;
-        GRANT ALL ON t, u, w TO dry_clerk; SET ROLE dry_clerk""",
+        CREATE POLICY updates ON w FOR UPDATE USING (id <> 30); CREATE ROLE policy_clerk;
+        GRANT ALL ON t, u, w TO policy_clerk; SET ROLE policy_clerk""",
     )
     with pytest.raises(Exception, match="violates row-level security policy"):
         run(one, statement.format(count=FEW, mode="UPDATE"))
