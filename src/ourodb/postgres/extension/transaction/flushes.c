@@ -24,7 +24,6 @@ static struct {
     int64 count;
     Size bytes;
     bool follow_flush;
-    bool stay_once;
 } locks;
 
 /* From about the default's size on, a flushed key costs less than a key of an ordinary commit. */
@@ -42,11 +41,8 @@ static bool is_large(int64 count, Size bytes) {
     return count > most || (flush_keys > 0 && count > flush_keys) || bytes > FLUSH_FROM_BYTES;
 }
 
-void flushes_put_off(void) { locks.stay_once = true; }
-
 bool flushes_before_lock(const Pair *pairs, int count) {
-    bool flushes = !locks.stay_once && is_large(locks.count, locks.bytes);
-    locks.stay_once = false;
+    bool flushes = is_large(locks.count, locks.bytes);
     if (flushes) {
         locks.count = locks.bytes = 0;
         locks.follow_flush = true;
