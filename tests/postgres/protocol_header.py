@@ -82,7 +82,6 @@ def header() -> str:
         "OPEN_XIDS_PREFIX": protocol.OPEN_XIDS,
         "ABORTED_XIDS_PREFIX": protocol.ABORTED_XIDS,
         "COMMITTED_XIDS_PREFIX": protocol.COMMITTED_XIDS,
-        "LAST_XIDS_PREFIX": protocol.LAST_XIDS,
         "LOCAL_XIDS_PREFIX": protocol.LOCAL_XIDS,
         "POSITIONS_PREFIX": protocol.POSITIONS,
         "COUNTERS_KEY": protocol.COUNTERS_KEY,

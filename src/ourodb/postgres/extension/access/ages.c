@@ -9,7 +9,7 @@
 #include "ages.h"
 
 #include "../base/builtins.h"
-#include "../transaction/server_methods.h"
+#include "../transaction/global_xids.h"
 
 #include "access/transam.h"
 #include "nodes/primnodes.h"
@@ -26,7 +26,7 @@ static bool needs_no_freezing(PG_FUNCTION_ARGS) {
 
 static Datum age(PG_FUNCTION_ARGS) {
     if (needs_no_freezing(fcinfo)) return Int32GetDatum(0);
-    return Int32GetDatum(server_methods->xid_age(PG_GETARG_TRANSACTIONID(0)));
+    return Int32GetDatum(global_xid_age(PG_GETARG_TRANSACTIONID(0)));
 }
 
 static Datum multixact_age(PG_FUNCTION_ARGS) { return needs_no_freezing(fcinfo) ? Int32GetDatum(0) : mxid_age(fcinfo); }

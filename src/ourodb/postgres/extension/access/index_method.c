@@ -9,7 +9,6 @@
 #include "../base/builtins.h"
 #include "../base/errors.h"
 #include "../base/relations.h"
-#include "../base/release.h"
 #include "../catalog/collations.h"
 #include "../format/keys.h"
 #include "../large_objects/object_scans.h"
@@ -19,8 +18,8 @@
 #include "../scan/lapses.h"
 #include "../scan/nearest_search.h"
 #include "../scan/vector_search.h"
+#include "../servers/name_locks.h"
 #include "../transaction/oids.h"
-#include "../transaction/server_methods.h"
 #include "../transaction/statement.h"
 #include "../write/builds.h"
 #include "../write/conflicts.h"
@@ -85,7 +84,6 @@ static void check_method_of_extension(Relation index) {
     char *method = psprintf("the index method \"%s\"", get_am_name(index->rd_rel->relam));
     if (index->rd_index->indisunique || index->rd_index->indisexclusion)
         refuse(psprintf("constraints with %s", method), "Use btree or gist.");
-    require_release_5(method);
 }
 
 static IndexBuildResult *build(Relation table, Relation index, IndexInfo *info) {
@@ -106,7 +104,7 @@ static bool insert(Relation index, Datum *values, bool *nulls, ItemPointer ctid,
     if (!table_is_stored(table)) {
         /* A relation's new storage number is drawn without a search, and its row then gets new entries. */
         if (RelationGetRelid(table) == RelationRelationId) oids_note_drawn();
-        server_methods->lock_name(table, index, values, ctid);
+        name_locks_take(table, index, values, ctid);
         return original(index)->aminsert(index, values, nulls, ctid, table, check, is_unchanged, info);
     }
     scratch_begin();

@@ -10,7 +10,6 @@
 
 #include "lock_ahead.h"
 
-#include "../base/release.h"
 #include "../transaction/buffer.h"
 #include "../write/unique_checks.h"
 #include "lock_buffers.h"
@@ -214,7 +213,6 @@ static int lock_candidates(Cursor *cursor, Row *rows, const int *positions, int 
 /* A worker asks for about twice as many rows as it last had to pass, so that a lone one pays for no batch. */
 static int lock_one_free(Cursor *cursor, Row *rows, int count) {
     static int offered = 1;
-    if (!release_allows(CAN_LOCK_FIRST_FREE)) return count;
     int positions[FIRST_FREE_ROWS_MAX];
     int chosen = choose_candidates(cursor, rows, count, offered, positions);
     int locked_count = 0;
@@ -228,7 +226,7 @@ static int lock_one_free(Cursor *cursor, Row *rows, int count) {
  * The scan's page may have more candidates than that. If it hasn't, the buffer does as well, and gets the whole page.
  */
 static int lock_many_free(Cursor *cursor, Row *rows, int count, int wanted) {
-    if (count <= wanted || !release_allows(CAN_LOCK_FIRST_FREE_BATCHES)) return count;
+    if (count <= wanted) return count;
     int *positions = palloc_array(int, count);
     int chosen = choose_candidates(cursor, rows, count, count, positions);
     int judged = chosen > wanted ? lock_candidates(cursor, rows, positions, chosen, wanted, &(int){0}) : 0;

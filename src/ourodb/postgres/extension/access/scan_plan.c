@@ -367,7 +367,7 @@ static void check_late_moment(Cursor *cursor) {
 
 static void take_late_moment(Cursor *cursor) {
     if (!moment_is_open(*cursor->view.moment)) return;
-    moment_methods->before_read(cursor->view.moment);
+    moment_resolve(cursor->view.moment);
     check_late_moment(cursor);
 }
 
@@ -404,7 +404,7 @@ static bool read_by_lock(Cursor *cursor) {
      * machine often pauses a backend, and each time the check would otherwise fetch its parent.
      */
     bool has_parent = checks_foreign_key && plan->mode == LockTupleKeyShare && item_is_held(item, plan->mode);
-    if (!has_parent && gateway_propose_moment() > *moment + UNNOTICED_US) return false;
+    if (!has_parent && moment_open() > *moment + UNNOTICED_US) return false;
     if (item && item->grant && plan->mode == LockTupleKeyShare && !checks_foreign_key) return false;
     uint64 wait_count = gateway_wait_count();
     lock_before_moment(cursor, &row);
@@ -412,7 +412,7 @@ static bool read_by_lock(Cursor *cursor) {
     bool needs_moment = plan->mode == LockTupleKeyShare && !checks_foreign_key && row_long_count(row.value) > 0;
     if (has_parent ||
         (gateway_wait_count() == wait_count && !needs_moment && catalog_version_is_current(&plan->catalog))) {
-        *moment = gateway_propose_moment();
+        *moment = moment_open();
     } else {
         Row locked = row;
         take_late_moment(cursor);

@@ -120,14 +120,10 @@ enum {
     STATEMENT_TEXT_BYTES = 1024,
     SESSIONS_LISTED_MAX = 300,
     TABLE_SLOTS = 2048,
-    RELEASE_5 = 15,
-    RELEASE_6 = 16,
-    RELEASE_7 = 17,
 };
 
 #define MOMENT_NEW UINT64CONST(0x0)
 #define MOMENT_NEWEST UINT64CONST(0xffffffffffffffff)
-#define MOMENT_PROPOSED UINT64CONST(0x2000000000000000)
 
 #define VALUE_MOVED ((Bytes){"", 0})
 #define FATE_MADE ((Bytes){"m", 1})
@@ -143,7 +139,6 @@ enum {
 #define OPEN_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/open/", 18})
 #define ABORTED_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/aborted/", 21})
 #define COMMITTED_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/committed/", 23})
-#define LAST_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/last/", 18})
 #define LOCAL_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/local/", 19})
 #define POSITIONS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1replayed/", 17})
 #define COUNTERS_KEY ((Bytes){"\0\0\0\0\0\0\0\1counters/", 17})
