@@ -147,7 +147,6 @@ def test_purges_go_on_when_the_coordinator_dies(monkeypatch: pytest.MonkeyPatch)
     assert scene.holding() == []
 
 
-@pytest.mark.thorough
 def test_the_moment_outlasts_a_short_history_and_a_truncation() -> None:
     scene = Scene(LED + " AND history_seconds = 10")
     task = scene.slowly(1, seconds=14)
@@ -169,7 +168,6 @@ def test_a_quiet_range_that_splits_needs_no_new_attempt() -> None:
     assert rows_in(taken, "ks", "t") == ALL
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("keyspace", "statements"),
     [

@@ -44,7 +44,7 @@ def problems_of(scenario: str, seed: int) -> tuple[list[str], int]:
     return [one for one in verdict.problems if not one.startswith(NO_PROOF)], len(made[0].runner.taken)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20) if IS_FULL else [3])
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_every_cut_is_whole(scenario: str, seed: int) -> None:

@@ -41,7 +41,6 @@ def test_verify_names_just_the_files_that_the_engine_refuses(tmp_path: Path, sch
     )
 
 
-@pytest.mark.thorough
 def test_another_replica_serves_and_a_snapshot_is_refused(tmp_path: Path) -> None:
     with cluster(nodes=2) as ring:
         session, node, draw = ring.session, ring.nodes[0], Random(1)

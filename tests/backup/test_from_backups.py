@@ -73,7 +73,6 @@ def test_everything_comes_back_in_a_larger_ring(source: Source, saved: str, targ
     assert_same(source.view, view(session, name))
 
 
-@pytest.mark.thorough
 def test_everything_with_leaders(source: Source, saved: str, target: Ring, name: str, tmp_path: Path) -> None:
     """Broken, ``--as`` loses cells of a backup, or a keyspace with leaders does in its own ring or a smaller one."""
     run(target.session, f"CREATE KEYSPACE {name} WITH {LEADERS}")
@@ -130,7 +129,7 @@ def test_a_table_beside_itself(source: Source, saved: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "kind", [pytest.param(RING, marks=pytest.mark.thorough), LEADERS], ids=["ring", "leaders"]
+    "kind", [pytest.param(RING, marks=pytest.mark.slow), LEADERS], ids=["ring", "leaders"]
 )
 def test_a_replaced_table_shows_its_old_rows_until_the_end(
     target: Ring, name: str, kind: str, tmp_path: Path
@@ -170,7 +169,6 @@ def test_a_replaced_table_shows_its_old_rows_until_the_end(
     assert rows(target, f"{name}.orders")[0] == (0, "new")
 
 
-@pytest.mark.thorough
 def test_moments_across_changes_of_the_schema(target: Ring, name: str, tmp_path: Path) -> None:
     """Broken, ``--at`` gives the rows or the columns of another moment."""
     session, ring_name = target.session, f"{name}_ring"
@@ -218,7 +216,7 @@ def test_rows_are_merged_into_a_table_in_use(target: Ring, name: str, tmp_path: 
     assert rows(target, f"{name}.orders") == [(0, "new"), *ROWS[1:]]
 
 
-@pytest.mark.parametrize("scheme", ["", pytest.param("file://", marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("scheme", ["", pytest.param("file://", marks=pytest.mark.slow)])
 def test_a_flipped_bit_is_refused(saved: str, target: Ring, name: str, scheme: str, tmp_path: Path) -> None:
     """Broken, damage in a backup becomes damage in the database, or blocks the next restore."""
     copy = Path(shutil.copytree(saved, tmp_path / "copy"))

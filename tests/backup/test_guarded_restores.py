@@ -20,7 +20,7 @@ from ourodb.testing import cluster
 from ourodb.testing.process import until
 from ourodb.testing.ring import Ring
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough]
+pytestmark = pytest.mark.slow
 
 SECONDS_MAX = 120
 

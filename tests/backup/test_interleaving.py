@@ -47,7 +47,7 @@ def a_run_checks_only_before_its_manifest(monkeypatch: pytest.MonkeyPatch) -> No
     )
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("plant", "first_seed", "symptom"),
     [

@@ -69,7 +69,6 @@ def test_one_node_to_three_and_back(source: Source, tmp_path: Path) -> None:
         assert_same(source.view, view(session, "shop"))
 
 
-@pytest.mark.thorough
 def test_a_keyspace_that_is_there(source: Source, target: Ring, name: str) -> None:
     """Broken, a restore runs into what is there, or can't be repeated."""
     options = ["restore", source.snapshot, *into(target, 0), "--keyspace", f"shop={name}", "--json"]
@@ -187,7 +186,6 @@ def test_an_operator_who_has_waited_enough(source: Source, target: Ring, name: s
     assert f"--resume-at {name}.Quoted:" in line
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("how", ["kill", "stop"])
 def test_a_node_goes_in_the_midst_of_it(source: Source, target: Ring, name: str, how: str) -> None:
     """Broken, the loss of the node that is spoken to stops a restore, or it never gets what it missed; or a node that

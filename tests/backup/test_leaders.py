@@ -21,7 +21,6 @@ LARGE = "x" * 60_000
 """Four rows of these make a batch."""
 
 
-@pytest.mark.thorough
 def test_from_the_ring_to_leaders_and_back(source: Source, target: Ring, name: str, tmp_path: Path) -> None:
     """Broken, who has chosen the wrong kind of keyspace keeps it, or loses rows on the way to the other."""
     session = target.session

@@ -23,7 +23,7 @@ from ourodb.cluster.gossip import features
 from ourodb.replication.kv.messages.change_pages import changes_in
 from ourodb.replication.kv.messages.protocol import CHANGES, COMMIT, LASTING, MOMENT, MORE, OK
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 ROUND_TRIP_S = 0.08
 """To the target."""

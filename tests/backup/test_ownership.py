@@ -71,7 +71,6 @@ def test_a_log_branches_when_it_goes_on_from_snapshots(how: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.thorough
 def test_a_copy_writes_only_once_it_has_taken_over(tmp_path: Path) -> None:
     target = Target(str(tmp_path / "target"))
     with cluster(nodes=1) as ring:

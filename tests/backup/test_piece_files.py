@@ -155,7 +155,7 @@ def load_until_killed(folder: Path) -> None:
             print("taken", files, rows, flush=True)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_store_opens_after_a_kill_among_ingests_writes_and_compactions(tmp_path: Path) -> None:
     code = f"from {__spec__.name} import *; load_until_killed(Path({str(tmp_path)!r}))"
     for wanted in (1, 15, 25):
@@ -177,7 +177,7 @@ class KilledError(Exception):
     pass
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("scheme", ["file://", ""])
 def test_real_nodes_ingest(
     target: Ring, name: str, scheme: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -221,7 +221,7 @@ def test_real_nodes_ingest(
     )
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_two_loaders_share_a_table(
     target: Ring, name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -156,8 +156,7 @@ def test_any_span_as_of_any_moment(source: Source, tmp_path: Path) -> None:
     assert sum(compare(source, tmp_path / str(seed), Random(seed)) for seed in range(3))
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize("seed", sampled(range(8), gate=[0]))
+@pytest.mark.parametrize("seed", sampled(range(8), usual=[0]))
 def test_any_span_of_any_store(seed: int, tmp_path: Path) -> None:
     source = source_of(tmp_path, seed)
     assert sum(compare(source, tmp_path / str(one), Random(100 * seed + one)) for one in range(4))

@@ -25,7 +25,7 @@ from ourodb.sim.workloads.stage import KEYSPACE
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.records.merge import merge
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 BREAKS = "kill,power,partition,lead,alter"
 MOVES = "join,leave,copies,full,restart"
@@ -41,7 +41,7 @@ def small_steps(patch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize(
     ("faults", "consistency"),
-    sampled(product([BREAKS, MOVES], [EVENTUAL, GLOBAL]), gate=[(BREAKS, EVENTUAL), (MOVES, GLOBAL)]),
+    sampled(product([BREAKS, MOVES], [EVENTUAL, GLOBAL]), usual=[(BREAKS, EVENTUAL), (MOVES, GLOBAL)]),
 )
 def test_clients_see_whole_restores(monkeypatch: pytest.MonkeyPatch, faults: str, consistency: str) -> None:
     small_steps(monkeypatch)

@@ -19,7 +19,7 @@ PARTS = 7
 """Rows of a MiB in one partition: several pieces."""
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_tables_ordered_by_key_with_vectors_and_a_large_partition(
     target: Ring, name: str, tmp_path: Path
 ) -> None:

@@ -283,7 +283,6 @@ def test_roles_keep_no_grant_on_what_is_not_restored(monkeypatch: pytest.MonkeyP
     assert [resource for _, resource in node.view.access.grants] == [*named[: 1 + (ending == "finish")]]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("consistency", [EVENTUAL, GLOBAL])
 def test_a_restore_ends_while_a_dead_node_is_removed(consistency: str) -> None:
     ring = Cluster(4, consistency)
@@ -337,7 +336,7 @@ def test_on_the_ring_a_dead_node_holds_the_restore_up_and_is_named() -> None:
     assert ring.ids_here(2) == IDS
 
 
-@pytest.mark.parametrize("by_snapshot", [False, pytest.param(True, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("by_snapshot", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_with_leaders_a_dead_node_gets_the_rows_from_the_others(
     monkeypatch: pytest.MonkeyPatch, by_snapshot: bool
 ) -> None:
@@ -395,7 +394,7 @@ def test_a_fetch_that_began_before_the_end_keeps_no_loaded_row(monkeypatch: pyte
     assert ring.ids_here(2) == IDS[1:]
 
 
-@pytest.mark.parametrize("consistency", [EVENTUAL, pytest.param(GLOBAL, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("consistency", [EVENTUAL, pytest.param(GLOBAL, marks=pytest.mark.slow)])
 def test_a_node_keeps_only_what_it_holds_at_the_end(
     monkeypatch: pytest.MonkeyPatch, consistency: str
 ) -> None:

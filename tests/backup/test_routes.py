@@ -21,7 +21,7 @@ from ourodb.backup.taking.checkpoints import COPIES
 from ourodb.base.secret import proof
 from ourodb.cluster.metadata.snapshot import decode_view
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 
 def ask(address: str, path: str, body: Mapping[str, Any] | None = None, **headers: str) -> tuple[int, bytes]:

@@ -112,7 +112,6 @@ def has_copies(ring: Ring) -> bool:
     return any(path.is_dir() for node in ring.nodes for path in node.data.glob("backup/*"))
 
 
-@pytest.mark.thorough
 def test_ctrl_c_ends_the_run_and_an_operator_elsewhere_goes_on(guarded: Ring, tmp_path: Path) -> None:
     """The first command knows the secret as text, and the second logs in. Neither sees the nodes' folders."""
     target = Target(str(tmp_path / "backups"))
@@ -150,7 +149,6 @@ def test_ctrl_c_ends_the_run_and_an_operator_elsewhere_goes_on(guarded: Ring, tm
     assert rows_in(target, target.read(json.loads(done.stdout)["name"]), tmp_path / "cache") == ROWS
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("is_asked", [True, False])
 def test_a_node_dies_while_its_files_travel(
     guarded: Ring, is_asked: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

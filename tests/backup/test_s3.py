@@ -21,7 +21,7 @@ from ourodb.base.limits.backup import TARGET_PART_BYTES
 from ourodb.cli.backup.keys import generate, identities_of
 from ourodb.testing import cluster
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough]
+pytestmark = pytest.mark.slow
 
 KEYS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 

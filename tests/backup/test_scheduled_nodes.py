@@ -45,7 +45,6 @@ def ouro(ring: Ring, *arguments: object) -> Any:
     return ouro_here(*map(str, arguments), "--data", str(ring.nodes[1].data))
 
 
-@pytest.mark.thorough
 def test_the_cluster_backs_itself_up_and_says_why_it_cannot(guarded: Ring, tmp_path: Path) -> None:
     def backups() -> Any:
         return guarded.nodes[1].status()["backups"]
@@ -73,7 +72,6 @@ def test_the_cluster_backs_itself_up_and_says_why_it_cannot(guarded: Ring, tmp_p
     assert "backup" not in str(guarded.nodes[1].status()["attention"])
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("words", "cause"),
     [
@@ -93,7 +91,6 @@ def test_a_schedule_that_cannot_work_is_refused(
     assert guarded.nodes[1].status()["backups"]["schedule"] is None
 
 
-@pytest.mark.thorough
 def test_a_wrong_key_does_not_stand_in_for_tls(guarded: Ring) -> None:
     with pytest.raises(AdminError, match="speaks TLS"):
         call(guarded.nodes[0].admin, "/status", who=Credentials(key="0" * 64))

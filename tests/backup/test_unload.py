@@ -162,7 +162,7 @@ MovingMachine.TestCase.settings = settings(
 )
 
 
-@pytest.mark.timed
+@pytest.mark.soak(also=True)
 class TestMoving(MovingMachine.TestCase):
     """Broken, rows of a snapshot are lost, come back from the dead, or are seen half."""
 

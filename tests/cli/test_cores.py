@@ -164,7 +164,6 @@ def test_a_core_that_dies_is_told_and_started_again(served: Served) -> None:
     assert served.stop() == 0
 
 
-@pytest.mark.thorough
 def test_a_core_that_has_left_is_not_started_again(served: Served) -> None:
     served.start()
     (second,) = [one for one in served.status()["members"] if not one["address"].endswith(served.peer)]
@@ -194,7 +193,6 @@ def test_a_core_that_leaves_while_the_machine_stops_is_not_missed(tmp_path: Path
     assert [one.name for one in planned(Config(data=str(tmp_path), cores=1)).members] == ["core1"]
 
 
-@pytest.mark.thorough
 def test_the_number_of_cores_changes_as_the_manual_says(served: Served) -> None:
     """The steps of "Change the number of cores" in nodes.md: from 1 to 3, and back to 1."""
 

@@ -47,7 +47,7 @@ def test_the_tour_from_a_pipe(terminal: Terminal) -> None:
     assert terminal.type(LEFT).output == ""
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(("signal", "moment"), [("KILL", "ready"), ("HUP", "start"), ("INT", "start")])
 def test_a_signal_leaves_nothing(terminal: Terminal, signal: str, moment: str) -> None:
     log = terminal.file("")

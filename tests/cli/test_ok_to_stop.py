@@ -27,7 +27,6 @@ def check(node: NodeProcess, *words: str) -> set[str]:
     return {one["kind"] for one in report["obstacles"]}
 
 
-@pytest.mark.thorough
 def test_servers_through_restarts(make_ring: Callable[..., Ring]) -> None:
     serving = {"OURO_POSTGRES": "5432", "OURO_POSTGRES_BIN": str(conda.programs("postgresql"))}
     ring = make_ring(environment=lambda number: serving if number == 1 else {}).start()

@@ -475,7 +475,6 @@ def test_down_ends_all_in_order_and_up_brings_the_same_ring(tmp_path: Path) -> N
         ouro("down", "--kill", "--data", "two", cwd=tmp_path)
 
 
-@pytest.mark.thorough
 def test_a_first_node_without_its_data_founds_no_second_cluster(tmp_path: Path) -> None:
     """It takes its place again; where it alone decided who belongs to the cluster, another one has to decide first."""
     said(ouro("up", "--nodes", 2, *ports(free_ports()), *OPTIONS, cwd=tmp_path))
@@ -508,7 +507,6 @@ def test_a_first_node_without_its_data_founds_no_second_cluster(tmp_path: Path) 
         ouro("down", "--kill", cwd=tmp_path)
 
 
-@pytest.mark.thorough
 def test_a_node_that_has_left_is_not_started_again(tmp_path: Path) -> None:
     said(ouro("up", *ports(free_ports()), *OPTIONS, cwd=tmp_path))
     folder = tmp_path / "ouro-ring"

@@ -12,7 +12,7 @@ import pytest
 from tests.clients import HAVE_LEADERS, cluster_of
 from tests.clients.programs import HERE, java
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough]
+pytestmark = pytest.mark.slow
 
 JDBC = HERE / "jdbc"
 TABLE_ID = re.compile(r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b")

@@ -27,7 +27,7 @@ from tests.clients.programs import HERE, Build, java, javascript
 from tests.harness.kafka import CACHE
 from tests.harness.nodes import NodeProcess
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough, pytest.mark.timeout(2 * BUILD_S)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(2 * BUILD_S)]
 
 
 def go(name: str) -> Build:

@@ -17,7 +17,6 @@ from tests.harness.ring import Ring
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.thorough,
 ]
 
 HERE = Path(__file__).parent

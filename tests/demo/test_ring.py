@@ -22,7 +22,6 @@ pytestmark = pytest.mark.slow
 SECONDS_MAX = 600
 
 
-@pytest.mark.thorough
 @pytest.mark.timeout(SECONDS_MAX + 20)
 def test_the_demo_tells_its_whole_story(tmp_path: Path, small_demo: Path) -> None:
     folder = tmp_path / "ring"

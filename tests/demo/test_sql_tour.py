@@ -46,7 +46,6 @@ def answers_of_sqlite(folder: Path) -> list[str]:
         ]
 
 
-@pytest.mark.thorough
 @pytest.mark.timeout(600)
 def test_joins_are_right_and_no_commit_is_lost(small_demo: Path) -> None:
     conda.programs("postgresql")

@@ -148,7 +148,6 @@ def test_container(start: Start, tmp_path: Path) -> None:
     stop(node)
 
 
-@pytest.mark.thorough
 def test_compose(start: Start, tmp_path: Path) -> None:
     """Each client of the balancer keeps its server, so its cancel arrives, until that server's node stops."""
     if os.geteuid() or not shutil.which("haproxy"):
@@ -298,7 +297,6 @@ def serve(folder: Path, number: int, host: str, join: str = "") -> list[str]:
     return ["ouro", "serve", "--secret=of these", *(f"--{name}={value}" for name, value in options.items())]
 
 
-@pytest.mark.thorough
 def test_a_first_node_without_seeds_leaves_its_second_cluster(start: Start, tmp_path: Path) -> None:
     """The others still reach each other, and know it only by a name that all three share."""
     names, (moved, *hosts) = HostsFile(tmp_path), loopback_hosts(4)
@@ -319,7 +317,6 @@ def test_a_first_node_without_seeds_leaves_its_second_cluster(start: Start, tmp_
     assert (tmp_path / "d0" / "given-up-1" / "CURRENT").exists()
 
 
-@pytest.mark.thorough
 def test_a_node_joins_from_far_away(start: Start, tmp_path: Path) -> None:
     """The round trip exceeds a first connect's timeout, a third of a handshake step's, and the keepalive interval."""
     need_namespaces()
@@ -444,7 +441,6 @@ class Pods:
         eventually(is_whole, "all pods know each other", 60)
 
 
-@pytest.mark.thorough
 def test_pods_find_each_other(start: Start, tmp_path: Path) -> None:
     pods = Pods(start, tmp_path)
     # The files of 0.4.0 had neither logins nor zones.
@@ -480,7 +476,6 @@ def test_pods_find_each_other(start: Start, tmp_path: Path) -> None:
     assert [one["rack"] for one in ask(pods.hosts[0])["members"]] == ["rack1", "rack1", "rack1", "a"]
 
 
-@pytest.mark.thorough
 def test_a_set_that_was_scaled_down_is_scaled_up_again(start: Start, tmp_path: Path) -> None:
     pods = Pods(start, tmp_path)
     pods.start(0, 1, 2)

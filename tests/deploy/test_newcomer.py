@@ -67,7 +67,7 @@ def home() -> Iterator[Path]:
         yield home
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_the_demo_and_the_readme_run(home: Path, tmp_path: Path) -> None:
     """The demo runs from the wheel, without extras. The README runs from the repository, which replaces it."""

@@ -39,7 +39,7 @@ from ourodb.client.local.authority import NODE, OF_CLIENTS, OF_NODES, issue, new
 from ourodb.testing.process import until
 from ourodb.testing.ring import Ring, RingNode
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 HAPROXY = Path(__file__).parents[2] / "deploy" / "haproxy.cfg"
 SPEED_UP = 20

@@ -26,7 +26,6 @@ pytestmark = pytest.mark.slow
 wheels = load("wheels", ROOT / "deploy" / "wheels.py")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("level", "compiler", "fetches"), [("1", "", True), ("1", "cc", False), ("unoptimized", "", False)]
 )

@@ -130,7 +130,6 @@ def disk_node(small_disk: SmallDisk, tmp_path: Path) -> Iterator[NodeProcess]:
         node.kill()
 
 
-@pytest.mark.thorough
 def test_a_nearly_full_disk_is_read_only_until_there_is_room(
     disk_node: NodeProcess, small_disk: SmallDisk
 ) -> None:

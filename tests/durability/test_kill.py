@@ -14,7 +14,7 @@ from tests.harness.run import IS_FULL
 
 from ourodb.client.connection import Client, ClientError
 
-pytestmark = [pytest.mark.slow, pytest.mark.timed]
+pytestmark = [pytest.mark.slow, pytest.mark.soak(also=True)]
 
 KILLS = 25 if IS_FULL else 10
 KILLS_WHILE_STARTING = 5

@@ -7,7 +7,7 @@ elsewhere, so that two servers' answers to one script can be compared.
 
 To add a golden, write its statements into a ``.cql`` file in this folder; ``script.py`` lists the directives. Record
 it, and never edit the ``.out`` file.
-``make test-all`` also runs the goldens compiled, and on three nodes.
+``make long`` also runs the goldens compiled, and on three nodes.
 """
 
 from __future__ import annotations

@@ -74,7 +74,7 @@ KINDS = (
 )
 """One script for each way that a request takes through a ring."""
 USUAL = ("aggregates", "batch", "counters", "lists", "lwt_statics", "paging", "token")
-"""Those that ``make test`` runs on three nodes; the others wait long for changes of the schema."""
+"""Those that ``make long`` runs at ALL too; the others wait long for changes of the schema."""
 
 
 @dataclass(slots=True)

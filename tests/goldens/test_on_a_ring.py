@@ -26,10 +26,8 @@ SLOW = ("ttl", "types_clustering")
 
 
 def marks_of(name: str, level: str) -> list[pytest.MarkDecorator]:
-    """``make test-all`` runs each script at QUORUM, compiled, and the usual ones at ALL too."""
-    if name in script.USUAL:
-        return [] if level == "QUORUM" else [pytest.mark.thorough]
-    return [pytest.mark.thorough if level == "QUORUM" else pytest.mark.soak]
+    """``make long`` runs each script at QUORUM, and the usual ones at ALL too."""
+    return [] if level == "QUORUM" or name in script.USUAL else [pytest.mark.soak]
 
 
 CASES = [

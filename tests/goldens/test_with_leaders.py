@@ -19,7 +19,6 @@ import pytest
 from cassandra import ConsistencyLevel
 from tests.goldens import script
 from tests.goldens.script import Statement
-from tests.harness.variants import variants
 
 from ourodb.testing.ring import Ring
 
@@ -48,11 +47,7 @@ def answers(ring: Ring, name: str, statements: list[Statement]) -> list[str]:
         runner.close()
 
 
-@pytest.mark.parametrize(
-    "path",
-    variants(SCRIPTS, usual=[GOLDENS / f"{name}.cql" for name in script.USUAL]),
-    ids=lambda path: path.stem,
-)
+@pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
 def test_answers_as_on_the_ring(path: Path, ring: Ring, monkeypatch: pytest.MonkeyPatch) -> None:
     name = script.keyspace_of(path)
     statements = script.parse(path.read_text())

@@ -136,6 +136,6 @@ def mariadb() -> Iterator[MariaDB]:
 
 @pytest.fixture(scope="session")
 def mysql() -> Iterator[MariaDB]:
-    """The same of MySQL, for thorough tests."""
+    """The same of MySQL, for the long tests."""
     with MariaDB(program=Path(os.environ.get("OURO_MYSQLD") or conda.programs("mysql") / "mysqld")) as server:
         yield server

@@ -161,7 +161,7 @@ def postgres_18() -> Iterator[Postgres]:
         yield server
 
 
-@pytest.fixture(params=["postgres", pytest.param("postgres_18", marks=pytest.mark.thorough)])
+@pytest.fixture(params=["postgres", pytest.param("postgres_18", marks=pytest.mark.slow)])
 def each_postgres(request: pytest.FixtureRequest) -> Postgres:
     """Debian's shared server, and that of version 18."""
     return request.getfixturevalue(request.param)

@@ -30,7 +30,7 @@ from ourodb.cql.wire.codes import ERROR, QUERY
 from ourodb.cql.wire.segments import encode_segments
 from ourodb.errors import InvalidRequest
 
-pytestmark = [pytest.mark.slow, pytest.mark.timed]
+pytestmark = [pytest.mark.slow, pytest.mark.soak(also=True)]
 
 BATCHES = 110 if IS_FULL else 6
 CASES_MIN = 10_000 if IS_FULL else 500

@@ -35,7 +35,7 @@ from ourodb.cql.wire.frames import COMPRESSIONS, HEADER_BYTES, Envelope
 from ourodb.cql.wire.segments import CRC32_INITIAL, crc24
 from ourodb.errors import ProtocolError, ServerError
 
-pytestmark = [pytest.mark.slow, pytest.mark.timed]
+pytestmark = [pytest.mark.slow, pytest.mark.soak(also=True)]
 
 Address = tuple[str, int]
 BATCHES = 12 if IS_FULL else 1

@@ -13,7 +13,7 @@ from ourodb.cql.wire.codes import PREPARE, QUERY
 from ourodb.cql.wire.primitives import pack_int, pack_short
 from ourodb.errors import InvalidRequest, ProtocolError, ReadFailure, RequestError, ServerError, Unprepared
 
-pytestmark = [pytest.mark.slow, pytest.mark.timed]
+pytestmark = [pytest.mark.slow, pytest.mark.soak(also=True)]
 
 Address = tuple[str, int]
 PREPARED_COUNT = 1_000_000 if IS_FULL else limits.PREPARED_STATEMENTS_MAX + 500

@@ -16,7 +16,7 @@ from tests.hostile.slow_clients import SlowClients
 
 from ourodb.base import limits
 
-pytestmark = [pytest.mark.slow, pytest.mark.timed]
+pytestmark = [pytest.mark.slow, pytest.mark.soak(also=True)]
 
 MEMORY_MIB_MAX = 400
 """Above what the whole list takes, and far below what it takes where something is kept of each request."""
@@ -86,7 +86,6 @@ def attacks(attacker: int) -> list[Attack]:
     return found
 
 
-@pytest.mark.thorough
 def test_all_at_once(address: Address, neighbour: Neighbour) -> None:
     """Four share the list, beside idle, slow and deaf clients. With ``OURO_FULL`` each has the whole list."""
     wrong: list[str] = []

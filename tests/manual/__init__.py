@@ -14,5 +14,5 @@ To take in a new command, write it into its page. It is typed from then on, and 
 
     pytest tests/manual -s -m soak -k "alone and retries"
 
-``make test`` types the README, ``make test-all`` every page on shared clusters, and ``make soak`` each page alone.
+``make test`` types the README, the gate the first application, and ``make long`` every page on shared clusters.
 """

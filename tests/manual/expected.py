@@ -252,7 +252,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "inet_server_addr": Does(r"(10\.0\.0\.\d)\n(?!\1)10"),
     },
     "README.md": {
-        "make demo": NotTyped("it takes a package registry, and minutes", "make tests-demo"),
+        "make demo": NotTyped("it takes a package registry, and minutes", "make long-demo"),
         "make test": NotTyped("it runs this test", "make test"),
         "python3.14 -m venv": NEWCOMER,
         "pip install": NEWCOMER,
@@ -547,7 +547,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "--seeds 1000..2000": MANY_SEEDS,
         "tests.sim.aging": MANY_SEEDS,
         "make sweep": MANY_SEEDS,
-        "make soak": NotTyped("it never ends", "make sweep"),
+        "make soak": NotTyped("it takes an hour", "make sweep"),
         "--keep-going": MANY_SEEDS,
         "--fresh 500": MANY_SEEDS,
         "ourodb.sim.scale": NotTyped(

@@ -18,7 +18,6 @@ from tests.manual.pages import (
     STANDBY_GUIDES,
     THREE_MACHINES,
     Command,
-    commands,
     pages,
     rows,
 )
@@ -27,7 +26,6 @@ from tests.manual.terminal import Terminal
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
-WITHOUT_RING = ("docs/cql/locations.md", "docs/internals/simulator.md")
 WITH_POSTGRESQL = ("docs/cql/moving-in.md",)
 PAGES = [page for page in pages() if not page.startswith((*ON_POSTGRESQL, *STANDBY_GUIDES, THREE_MACHINES))]
 
@@ -53,7 +51,6 @@ def test_the_readme(tmp_path: Path) -> None:
         Reader(terminal).read(README)
 
 
-@pytest.mark.thorough
 def test_pages_one_after_the_other(reader: Reader) -> None:
     for page in PAGES:
         if page not in WITH_POSTGRESQL or postgres.is_here():
@@ -62,17 +59,6 @@ def test_pages_one_after_the_other(reader: Reader) -> None:
         pytest.skip(f"PostgreSQL isn't installed, so nobody typed {WITH_POSTGRESQL}")
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("page", [page for page in PAGES if page != README and typed(commands(page))])
-def test_a_page_alone(reader: Reader, page: str) -> None:
-    if page in WITH_POSTGRESQL and not postgres.is_here():
-        pytest.skip("PostgreSQL isn't installed")
-    if page not in WITHOUT_RING:
-        reader.begin()
-    reader.read(page)
-
-
-@pytest.mark.thorough
 def test_rows_of_tables_that_take_any_ring(reader: Reader) -> None:
     reader.begin()
     for row in filter(_takes_any_ring, ROWS):
@@ -81,7 +67,6 @@ def test_rows_of_tables_that_take_any_ring(reader: Reader) -> None:
         reader.follow(row)
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     "command", [row for row in ROWS if not _takes_any_ring(row)], ids=lambda row: row.text
 )

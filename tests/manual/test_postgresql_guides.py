@@ -65,12 +65,10 @@ def read(guides: list[str], *, may_start_over: bool = True) -> None:
         read(left, may_start_over=False)
 
 
-@pytest.mark.thorough
 def test_guides_one_after_the_other() -> None:
     read(GUIDES)
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("page", GUIDES)
-def test_a_guide_alone(page: str) -> None:
-    read([page])
+@pytest.mark.gate
+def test_the_first_application() -> None:
+    read(["docs/postgresql/first-application.md"])

@@ -17,7 +17,7 @@ from tests.manual.reader import Reader, typed
 
 from ourodb.postgres.library import find_library
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 
 ADDRESSES = {"db1": "10.0.0.1", "db2": "10.0.0.2", "db3": "10.0.0.3", "lb": "10.0.0.9"}
 

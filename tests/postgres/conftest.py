@@ -26,7 +26,7 @@ from ourodb.testing.ring import Ring
 
 @pytest.fixture(scope="session")
 def postgres_programs() -> Path:
-    """The folder with psql, pgbench and pg_dump. A test that depends on this fixture is ``thorough``."""
+    """The folder with psql, pgbench and pg_dump. A test that depends on this fixture is ``slow``."""
     programs = conda.programs("postgresql")
     find_library(programs)
     return programs

@@ -44,6 +44,7 @@ def installed(monkeypatch: pytest.MonkeyPatch) -> None:
     fetch("PostgreSQL 18 from conda-forge", *child_command(["install-postgres"]))
 
 
+@pytest.mark.smoke
 def test_a_server_writes_rolls_back_builds_an_index_restarts_and_reads(installed: None) -> None:
     with cluster(nodes=1, postgres=True) as ring:
         ring.psql(

@@ -95,7 +95,7 @@ def test_lost_and_repeated_messages_and_forgotten_streams_lose_no_row(
 
 
 @both_kinds
-@pytest.mark.parametrize("partitions", sampled([200, 1_000], gate=[200]))
+@pytest.mark.parametrize("partitions", sampled([200, 1_000], usual=[200]))
 def test_small_rows_fill_a_link(kind: str, partitions: int) -> None:
     ring = Distant(kind, is_on_both=False)
     ring.put([0], ring.mutations(range(partitions), 100, 128))

@@ -134,7 +134,7 @@ def test_what_waits_for_its_fsync_is_not_refused_with_what_comes_after_it(scene:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", sampled(range(20), gate=range(3)))
+@pytest.mark.parametrize("seed", sampled(range(20), usual=range(3)))
 def test_each_is_told_what_became_of_it(scene: Scene, seed: int) -> None:
     draw = random.Random(seed)
     for number in range(100):

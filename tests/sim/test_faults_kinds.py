@@ -466,9 +466,9 @@ def test_copies_change_in_one_data_centre_alone_where_clients_keep_to_theirs() -
     assert copies() == [3, 3]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
-    "kind", sampled(["slow", "loss", "clog", "dc", "clients", "restart", "new-disk", "stranger"], gate=["dc"])
+    "kind",
+    sampled(["slow", "loss", "clog", "dc", "clients", "restart", "new-disk", "stranger"], usual=["dc"]),
 )
 def test_production_nodes_under_one_kind(kind: str) -> None:
     """The seeds of the Makefile meet each kind too (``test_gate.py``)."""

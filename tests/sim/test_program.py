@@ -82,7 +82,6 @@ def test_what_is_no_option_is_refused(options: str, told: str, capsys: pytest.Ca
     assert told in capsys.readouterr().err
 
 
-@pytest.mark.thorough
 def test_a_violation_is_told_made_smaller_and_can_be_had_again(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -239,7 +238,6 @@ def test_results_that_are_sets_are_told_in_one_order() -> None:
     assert str(operation).endswith(f"-> {[f'c{number}' for number in range(9)]}")
 
 
-@pytest.mark.thorough
 def test_a_sweep_gives_one_trace_whatever_pythons_hash_seed_and_number_of_workers() -> None:
     options = ["--seeds", "19..21", "--seconds", "0.5", "--quiet-seconds", "1", "--clients", "1", *SLOWLY]
     lines = [

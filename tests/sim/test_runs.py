@@ -62,7 +62,6 @@ def shown(verdict: Verdict) -> str:
 # --- One seed, one run -----------------------------------------------------------------------------------------
 
 
-@pytest.mark.thorough
 def test_a_seed_gives_one_run_and_another_seed_another() -> None:
     first, again, other = (run(short(seed, story=True, leisure=1), build_toy(3)) for seed in (1, 1, 2))
     assert first.is_ok, shown(first)
@@ -76,7 +75,6 @@ def test_whether_the_story_is_told_makes_no_difference() -> None:
     assert run(short(3, story=True), build_toy(3)).trace == run(short(3), build_toy(3)).trace
 
 
-@pytest.mark.thorough
 def test_a_run_of_the_database_is_the_same_whatever_pythons_hash_seed() -> None:
     """Transactions are where most sets of keys are. ``make test`` compares two short sweeps instead."""
     options = ["--seed", "4", "--workload", "transaction", "--seconds", "1", "--leisure", "8", "--no-story"]
@@ -123,7 +121,6 @@ def test_a_seed_gives_one_run_whatever_pythons_hash_seed() -> None:
 # --- What is right passes --------------------------------------------------------------------------------------
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("workload", sorted(WORKLOADS))
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.soak)])
 def test_a_cluster_that_is_right_passes_under_all_faults(workload: str, seed: int) -> None:
@@ -141,7 +138,6 @@ def test_each_fault_alone_strikes_and_heals(fault: str) -> None:
     assert verdict.struck[fault] > 0
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("fault", [fault for fault in HARMLESS_TO_UNSYNCED if fault not in MOVES])
 def test_faults_that_are_called_harmless_lose_nothing_that_is_not_synced(fault: str) -> None:
     """Each of these toys acknowledges at once and syncs every three seconds."""
@@ -195,7 +191,6 @@ def test_the_nemesis_heals_all() -> None:
 # --- What is wrong is found ------------------------------------------------------------------------------------
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("bug", "workload", "faults"),
     [

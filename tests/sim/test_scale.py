@@ -66,7 +66,6 @@ def started(nodes: int, seed: int = 1) -> tuple[GossipRing, Observation]:
     return ring, watch
 
 
-@pytest.mark.thorough
 def test_sixty_nodes_stay_within_the_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gossip_figures, "QUIET_ROUNDS", 20)
     figures = measure_gossip(60, 1, told_nothing, node_rounds=1_000)
@@ -82,7 +81,6 @@ def test_sixty_nodes_stay_within_the_bounds(monkeypatch: pytest.MonkeyPatch) -> 
     assert not Figures(1, (figures,), ()).missed()
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("young")
 def test_one_seed_gives_one_measurement() -> None:
     one, same, other = (measure_gossip(5, seed, told_nothing, node_rounds=200) for seed in (3, 3, 4))
@@ -117,7 +115,6 @@ def test_a_node_that_runs_and_is_found_down_is_a_mistake() -> None:
     assert watch.wrong_downs == 4 * 3
 
 
-@pytest.mark.thorough
 def test_where_news_are_slow_a_pause_as_long_as_a_death_takes_is_no_mistake(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

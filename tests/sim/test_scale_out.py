@@ -31,7 +31,7 @@ from ourodb.sim.workloads.open_transactions.servers import Connection, Servers
 from ourodb.sim.world import World
 from ourodb.storage.records.pieces import position_of
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough]
+pytestmark = pytest.mark.slow
 
 ROWS = 1_000
 """In each range."""

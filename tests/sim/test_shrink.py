@@ -89,7 +89,6 @@ def test_problems_of_one_kind_differ_in_numbers_and_names_alone() -> None:
     assert kinds(f"{NO_PROOF}: 3 of 400") == kinds(f"{NO_PROOF}: 5 of 700")
 
 
-@pytest.mark.thorough
 def test_a_real_mistake_stays_in_the_smaller_run() -> None:
     def judge(plan: Plan) -> Verdict:
         return run(plan, build_toy(plan.nodes, Bugs(reads_locally=True)))

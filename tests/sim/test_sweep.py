@@ -61,7 +61,6 @@ def test_fresh_seeds_are_new() -> None:
 # --- Sweeping --------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.thorough
 def test_a_sweep_says_what_its_runs_say_one_by_one() -> None:
     traces = {plan.seed: with_toys(plan).trace for plan in plans(3)}
     seen: dict[int, str] = {}
@@ -96,7 +95,6 @@ def test_a_sweep_may_go_on_after_a_failure() -> None:
     assert sorted(verdict.plan.seed for verdict in swept.failures) == [2, 7]
 
 
-@pytest.mark.thorough
 def test_a_mistake_is_found_by_workers_too() -> None:
     swept = sweep(
         (Plan(seed, seconds=1, quiet_seconds=0, clients=3) for seed in count()),

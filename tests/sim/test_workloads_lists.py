@@ -17,7 +17,6 @@ from ourodb.sim.world import World
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("workload", ["append", "batch", "deletion"])
 def test_nodes_without_faults_do_everything_right(workload: str) -> None:
     verdict = run(Plan(1, workload, seconds=3, quiet_seconds=1, clients=3), build_node, inspect)

@@ -15,7 +15,7 @@ from ourodb.sim.__main__ import judged
 from ourodb.sim.profiles import command, drawn
 from ourodb.sim.workloads.machines import operator
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 MISTAKES = {
     "two replicas on one machine": (range_planner._Planner, "_awaits_host", lambda *_: False, 2),

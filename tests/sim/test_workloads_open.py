@@ -94,8 +94,8 @@ def test_without_faults_nothing_is_aborted_and_a_run_repeats(monkeypatch: pytest
     assert judged(plan).trace == verdict.trace
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize("seed", sampled(range(1, 9), gate=[1, 2]))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", sampled(range(1, 9), usual=[1, 2]))
 def test_seeds(seed: int) -> None:
     check_seed(seed, "open")
 
@@ -105,14 +105,14 @@ def check_seed(seed: int, name: str) -> None:
     assert verdict.is_ok, "\n".join(format_verdict(verdict))
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize("seed", sampled(range(1, 9), gate=[3]))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", sampled(range(1, 9), usual=[3]))
 def test_seeds_with_an_archiver(seed: int) -> None:
     check_seed(seed, "change-log")
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize("seed", sampled(range(1, 11), gate=[1]))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", sampled(range(1, 11), usual=[1]))
 def test_seeds_with_full_lock_tables(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     flushes, on_room_made = [], Transaction._on_room_made
     monkeypatch.setattr(Transaction, "_on_room_made", lambda *given: flushes.append(on_room_made(*given)))
@@ -127,7 +127,7 @@ def test_seeds_with_full_lock_tables(seed: int, monkeypatch: pytest.MonkeyPatch)
     assert flushes
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [5, 6, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(7, 40))]
 )
@@ -139,7 +139,7 @@ def test_seeds_with_flushes(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     test_seeds(seed)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_replica_that_fetches_its_rows_keeps_no_old_ones_when_its_store_stalls(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

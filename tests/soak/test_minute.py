@@ -9,7 +9,7 @@ from tests.soak.run import FAULTS, ROUND_S_MIN, soak
 
 from ourodb.postgres.library import find_library
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough]
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.timeout(900)

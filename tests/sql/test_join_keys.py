@@ -12,7 +12,6 @@ import pytest
 from cassandra.cluster import Cluster, Session
 from tests.harness.keyspaces import keyspace_cql
 from tests.harness.nodes import NodeProcess
-from tests.harness.variants import variants
 from tests.query.coordinator.answers import VALUES
 
 LAYOUTS = {
@@ -42,9 +41,7 @@ def session(node: NodeProcess) -> Iterator[Session]:
     cluster.shutdown()
 
 
-@pytest.mark.parametrize(
-    "type_", variants(TYPES, usual=["int", "varint", "decimal", "double", "text", "timestamp"])
-)
+@pytest.mark.parametrize("type_", TYPES)
 def test_values_are_found_however_they_are_spelled(session: Session, type_: str) -> None:
     literals = [literal for literal in VALUES[type_] if literal not in APART]
     for name, layout in LAYOUTS.items():

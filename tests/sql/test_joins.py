@@ -48,7 +48,6 @@ def fetched(session: Any, text: str, *values: Any) -> dict[str, tuple[str, int |
     return {row.table.partition(".")[2]: (row.read, row.partitions, row.rows) for row in rows}
 
 
-@pytest.mark.thorough
 @BOTH_KINDS
 def test_a_join_that_names_its_keys_reads_only_these_partitions(shop: Any) -> None:
     found = fetched(shop, OF_ONE, 3)

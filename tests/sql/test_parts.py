@@ -113,7 +113,7 @@ def query(chance: Random) -> tuple[str, str]:
     )
 
 
-@pytest.mark.timed
+@pytest.mark.soak(also=True)
 def test_the_answer_is_a_part_of_the_whole_one(blog: Any) -> None:
     chance = Random(blog.keyspace)
     for _ in range(100 if os.environ.get("OURO_FULL") else 12):

@@ -70,8 +70,7 @@ def difference(session: Any, sqlite: sqlite3.Connection, text: str) -> str:
 
 
 # Leaders change only how rows are fetched, and test_postgres asks the other kind.
-@pytest.mark.timed
-@pytest.mark.thorough
+@pytest.mark.soak(also=True)
 @pytest.mark.parametrize("shop", ["global", pytest.param("eventual", marks=pytest.mark.soak)], indirect=True)
 def test_as_in_sqlite(shop: Any, sqlite: sqlite3.Connection) -> None:
     differences = {seed: difference(shop, sqlite, query(seed)) for seed in range(COUNT)}

@@ -20,7 +20,7 @@ from tests.harness.variants import sampled
 
 from ourodb.testing.ring import TIMEOUT_S, Ring
 
-pytestmark = [pytest.mark.slow, pytest.mark.timed]
+pytestmark = [pytest.mark.slow, pytest.mark.soak(also=True)]
 
 # By type: values as bound, some of them equal though they are written otherwise; and constants.
 VALUES: dict[str, tuple[list[Any], list[str]]] = {
@@ -133,7 +133,7 @@ def answer(session: Any, text: str) -> Any:
         return f"{type(error).__name__}: {error}"
 
 
-@pytest.mark.parametrize(("kind", "has_empty"), sampled(CASES, gate=set(CASES) - set(ON_THREE_NODES)))
+@pytest.mark.parametrize(("kind", "has_empty"), sampled(CASES, usual=set(CASES) - set(ON_THREE_NODES)))
 def test_all_ways_give_one_answer(one_node: Any, kind: str, has_empty: bool) -> None:
     compare(one_node, kind, has_empty)
 

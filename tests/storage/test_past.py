@@ -49,7 +49,7 @@ class Rows:
 
 
 @pytest.mark.parametrize("kept_s", [80, 8_000])
-@pytest.mark.parametrize("seed", sampled(range(4), gate=[0]))
+@pytest.mark.parametrize("seed", sampled(range(4), usual=[0]))
 @pytest.mark.slow
 def test_each_moment_is_as_it_was(seed: int, kept_s: int) -> None:
     """In many periods, and with many changes of a key in one."""

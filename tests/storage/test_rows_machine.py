@@ -7,7 +7,7 @@ from hypothesis import HealthCheck, settings
 from tests.harness.run import IS_FULL
 from tests.storage.machine import RowsMachine
 
-pytestmark = [pytest.mark.slow, pytest.mark.timed]
+pytestmark = [pytest.mark.slow, pytest.mark.soak(also=True)]
 
 TestRowsInMemory = RowsMachine.TestCase
 TestRowsInMemory.settings = settings(

@@ -50,7 +50,7 @@ class ColdRowsOnDisk(RowsOnDisk):
         return store
 
 
-pytestmark = [pytest.mark.slow, pytest.mark.timed]
+pytestmark = [pytest.mark.slow, pytest.mark.soak(also=True)]
 
 EXAMPLES = settings(
     max_examples=40 if IS_FULL else 6,

@@ -161,7 +161,6 @@ def test_locations_are_spread() -> None:
     assert len({node.plan.host_id for node in plan.nodes}) == 7
 
 
-@pytest.mark.thorough
 def test_nodes_are_added_while_there_are_rows() -> None:
     with cluster(nodes=1) as ring:
         session = ring.session

@@ -32,7 +32,7 @@ def ring() -> Iterator[Ring]:
         yield ring
 
 
-@pytest.mark.parametrize("workload", sampled(sorted(WORKLOADS), gate=WORKLOADS.keys() - UNDER_FAULTS))
+@pytest.mark.parametrize("workload", sampled(sorted(WORKLOADS), usual=WORKLOADS.keys() - UNDER_FAULTS))
 def test_a_workload_finds_nothing_wrong(ring: Ring, workload: str) -> None:
     consistency = GLOBAL if workload in ONLY_LED else EVENTUAL
     session = ring.connect()

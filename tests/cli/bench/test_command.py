@@ -131,7 +131,6 @@ def test_hosts_are_parsed() -> None:
     assert parse_replication("3") == "{'class': 'SimpleStrategy', 'replication_factor': 3}"
 
 
-@pytest.mark.slow
 def test_workloads_on_accounts_change_balances() -> None:
     with cluster(nodes=1) as ring:
         options = (

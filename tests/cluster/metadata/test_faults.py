@@ -158,7 +158,7 @@ def first_incarnation(view: ClusterView) -> int:
 
 
 def seeds(count: int) -> list[object]:
-    """``make quick`` takes the first, ``make test-all`` the second, and ``make soak`` the others."""
+    """``make quick`` takes the first, ``make long`` the second, and ``make soak`` the others."""
     marks = [(), pytest.mark.slow]
     return [
         pytest.param(seed, marks=marks[seed] if seed < len(marks) else pytest.mark.soak)

@@ -365,7 +365,7 @@ def test_a_dead_machine_that_gains_ranges_is_filled_when_it_returns(monkeypatch:
     assert values_at(cluster, absent) == [2] * len(KEYS)
 
 
-@pytest.mark.parametrize("merges", [True, pytest.param(False, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("merges", [True, pytest.param(False, marks=pytest.mark.slow)])
 def test_a_quorum_with_the_returned_machine_has_every_write(
     monkeypatch: pytest.MonkeyPatch, merges: bool
 ) -> None:

@@ -251,7 +251,7 @@ def _batches() -> list[range]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "seeds", sampled(_batches(), gate=_batches()[:1]), ids=lambda seeds: f"{seeds.start}-{seeds.stop - 1}"
+    "seeds", sampled(_batches(), usual=_batches()[:1]), ids=lambda seeds: f"{seeds.start}-{seeds.stop - 1}"
 )
 def test_what_raft_promises_holds_under_faults(seeds: range) -> None:
     seen: Counter[str] = Counter()

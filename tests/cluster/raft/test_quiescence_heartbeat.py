@@ -166,7 +166,7 @@ def test_idle_groups_cost_one_message_between_two_nodes() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", sampled(range(8), gate=range(3)))
+@pytest.mark.parametrize("seed", sampled(range(8), usual=range(3)))
 def test_groups_wake_when_they_must(seed: int) -> None:
     nodes = Nodes(seed, 6)
     rng = nodes.random

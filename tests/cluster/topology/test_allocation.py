@@ -69,8 +69,8 @@ def test_one_rack(count: int) -> None:
     [
         *range(3, 13),
         pytest.param(30, marks=pytest.mark.slow),
-        pytest.param(99, marks=pytest.mark.thorough),
-        pytest.param(100, marks=pytest.mark.thorough),
+        pytest.param(99, marks=pytest.mark.slow),
+        pytest.param(100, marks=pytest.mark.slow),
     ],
 )
 def test_three_racks_joined_round_robin(count: int) -> None:

@@ -193,7 +193,6 @@ def test_paused_healing_waits_until_it_is_told_to_go_on() -> None:
     loaded.finish()
 
 
-@pytest.mark.thorough
 def test_one_after_the_other_dies() -> None:
     """The first is given up before the second is due; with five nodes there is room for both."""
     loaded = Loaded(5, workload="register")

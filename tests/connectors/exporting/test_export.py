@@ -192,7 +192,6 @@ def export_in_a_process(keyspace, name, **options):
     return done.returncode, [line for line in done.stderr.splitlines() if not line.startswith("exporting")]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("name", ["a.parquet", "a.csv"])
 def test_a_disk_without_room_is_named(numbers, name):
     ended = export_in_a_process(
@@ -202,7 +201,6 @@ def test_a_disk_without_room_is_named(numbers, name):
     assert files() == []
 
 
-@pytest.mark.thorough
 def test_a_closed_pipe_ends_the_export_quietly(numbers):
     source, sink = os.pipe()
     os.close(source)
@@ -210,14 +208,12 @@ def test_a_closed_pipe_ends_the_export_quietly(numbers):
         assert export_in_a_process(numbers, "-", stdout=pipe) == (141, [])
 
 
-@pytest.mark.thorough
 def test_a_join_keeps_its_order(numbers):
     query = "SELECT a.id, b.id FROM ks.numbers a JOIN ks.numbers b ON a.n = b.id ORDER BY a.id"
     assert numbers.ouro("export", query, "a.parquet") == 0
     assert rows_of("a.parquet") == NUMBERS
 
 
-@pytest.mark.thorough
 def test_the_export_goes_on_when_its_node_dies(frail_ring):
     victim = frail_ring.nodes[0]
     keyspace = Keyspace(victim, factor=3).with_numbers(len(NUMBERS))
@@ -250,7 +246,6 @@ def test_a_table_that_is_made_anew_fails_the_export(node):
     assert files() == []
 
 
-@pytest.mark.thorough
 def test_the_right_to_select_is_enough_with_logins_and_tls():
     with testing.cluster(nodes=1, tls=True, login=True) as ring:
         for statement in (

@@ -70,7 +70,6 @@ def test_the_table_stands_in_for_a_lost_schema(every_type, name):
     ] == []
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_a_folder_of_odd_tables_returns(node, ending):
     keyspace, other = Keyspace(node, ""), new_name()
@@ -150,7 +149,6 @@ def test_decimals_are_numbers_in_parquet_and_return_with_their_places(every_type
     assert contents(every_type, every_type.name, other) == contents(every_type, every_type.name, table)
 
 
-@pytest.mark.thorough
 def test_the_nested_values_of_cqlsh_return(node):
     values = {
         "set<text>": "{'', 'it''s, {a}: \"b\"', 'null', 'c\\n\nö'}",

@@ -238,7 +238,6 @@ def test_posts_are_repeated_until_they_are_accepted(
     assert "answers 503" in capfd.readouterr().err
 
 
-@pytest.mark.thorough
 def test_rows_that_a_url_refuses_come_again(node: NodeProcess, shop: str, tmp_path: Path, capfd: Any) -> None:
     with receiver(200, 401) as (port, accepted):
         arguments = (f"{shop}.orders", "--to", f"http://127.0.0.1:{port}", "--position", tmp_path / "p")
@@ -248,7 +247,6 @@ def test_rows_that_a_url_refuses_come_again(node: NodeProcess, shop: str, tmp_pa
     assert [event[:2] for event in events(b"".join(body for *_, body in accepted))] == [("r", 1)]
 
 
-@pytest.mark.thorough
 def test_https_trusts_the_authorities_of_the_system(
     node: NodeProcess, shop: str, tmp_path: Path, capfd: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -263,7 +261,6 @@ def test_https_trusts_the_authorities_of_the_system(
     assert events(b"".join(body for *_, body in accepted))
 
 
-@pytest.mark.thorough
 def test_a_role_with_select_follows_over_tls_while_nodes_die(tmp_path: Path) -> None:
     with cluster(3, tls=True, login=True) as ring:
         session = ring.connect(node=0)
@@ -295,7 +292,6 @@ def test_a_role_with_select_follows_over_tls_while_nodes_die(tmp_path: Path) -> 
     assert json.loads((tmp_path / "p").read_text()) == {"shop.orders": last["position"]}
 
 
-@pytest.mark.thorough
 def test_a_terminal_shows_the_lag_in_place_of_positions(node: NodeProcess, shop: str) -> None:
     ours, theirs = pty.openpty()
     command = [sys.executable, "-m", "ourodb.cli", "follow", f"{shop}.orders"]

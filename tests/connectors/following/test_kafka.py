@@ -20,7 +20,7 @@ from tests.harness.ring import eventually
 from ourodb.connectors.following import kafka as sinks
 from ourodb.connectors.following.sink import Away, FollowProblem, SinkChanged
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough]
+pytestmark = pytest.mark.slow
 
 Begin = Callable[..., tuple[sinks.Kafka, str]]
 COLUMNS = {"id": "int", "note": "text"}

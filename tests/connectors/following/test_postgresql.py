@@ -346,7 +346,6 @@ def test_a_new_column_does_not_vanish_behind_one_that_the_plan_has_renamed(old: 
         old.sink(feed, plan=Plan("", "shop", (table,))).write([feed.batch(feed.put(1, "a", "b"))])
 
 
-@pytest.mark.thorough
 def test_the_exit_code_answers_for_all_tables_that_were_asked_for(
     old: Old, node: NodeProcess, tmp_path: Path, capfd: Any
 ) -> None:
@@ -361,7 +360,6 @@ def test_the_exit_code_answers_for_all_tables_that_were_asked_for(
     assert [follow(node, *back), follow(node, *back, keyspace)] == [1, 0]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("declared", ["numeric", "numeric(5,2)"])
 def test_decimals_that_are_one_key_of_the_cluster_are_one_row(
     old: Old, node: NodeProcess, declared: str
@@ -457,7 +455,6 @@ def there_and_back(
     return path
 
 
-@pytest.mark.thorough
 def test_every_type_returns_with_its_value(postgres: Postgres, node: NodeProcess, tmp_path: Path) -> None:
     columns = ", ".join(f'"C {number}" {type_}' for number, type_ in enumerate(VALUES))
     database = postgres.new_database(f"""
@@ -471,7 +468,6 @@ def test_every_type_returns_with_its_value(postgres: Postgres, node: NodeProcess
     assert postgres.run(database, "SELECT * FROM keyless") == [(1,), (1,)]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("encoding", ["SQL_ASCII", "LATIN1"])
 def test_zones_and_encodings_of_the_plan_are_undone(
     postgres: Postgres, node: NodeProcess, tmp_path: Path, encoding: str
@@ -497,7 +493,6 @@ def test_zones_and_encodings_of_the_plan_are_undone(
     there_and_back(postgres, database, node, tmp_path, edit, rows)
 
 
-@pytest.mark.thorough
 def test_a_table_of_cql_goes_into_the_nearest_types(
     postgres: Postgres, node: NodeProcess, capfd: Any
 ) -> None:
@@ -519,7 +514,6 @@ def test_a_table_of_cql_goes_into_the_nearest_types(
     assert found == [(5, 'a, "b"', None, "c", ["x", "y"], {"tea": 2})]
 
 
-@pytest.mark.thorough
 def test_each_version_computes_its_generated_columns(each_postgres: Postgres) -> None:
     old, feed = Old(each_postgres, each_postgres.new_database()), users()
     kind = "VIRTUAL" if int(old.run("SHOW server_version_num")[0][0]) >= 180_000 else "STORED"

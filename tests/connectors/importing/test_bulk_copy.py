@@ -84,7 +84,6 @@ def test_rows_that_an_application_has_deleted_stay_deleted(node, tmp_path):
     assert shop.cluster_rows() == shop.source_rows()
 
 
-@pytest.mark.thorough
 def test_changes_that_wait_survive_a_plan_with_another_key(node, tmp_path):
     shop = Shop(tmp_path, [node], 3)
 

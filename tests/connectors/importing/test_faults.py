@@ -23,7 +23,7 @@ from ourodb.connectors.importing.writer import Timestamps, Writer
 from ourodb.connectors.problems import ImportProblem
 from ourodb.testing import cluster
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough]
+pytestmark = pytest.mark.slow
 
 SMALL_PARTS = (
     "from ourodb.base import limits; limits.IMPORT_PART_ROWS = 500; limits.IMPORT_ALONE_ROWS_MAX = 0;"

@@ -65,7 +65,7 @@ class Shop(Import):
         return outcome.tables[0].mended
 
 
-@pytest.mark.parametrize("consistency", ["global", pytest.param("eventual", marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("consistency", ["global", pytest.param("eventual", marks=pytest.mark.slow)])
 def test_the_log_alone_brings_all_changes(
     tmp_path: Path, node: NodeProcess, each_postgres: Postgres, consistency: str
 ) -> None:
@@ -86,7 +86,6 @@ def test_the_log_alone_brings_all_changes(
         shop.run("follow")
 
 
-@pytest.mark.thorough
 def test_a_source_that_crashes_or_restarts_loses_nothing(
     tmp_path: Path, node: NodeProcess, postgres: Postgres
 ) -> None:
@@ -105,7 +104,6 @@ def test_a_source_that_crashes_or_restarts_loses_nothing(
         assert shop.switch() == 0
 
 
-@pytest.mark.thorough
 def test_a_changed_schema_and_a_lost_log_are_mended(
     tmp_path: Path, node: NodeProcess, each_postgres: Postgres
 ) -> None:
@@ -125,7 +123,6 @@ def test_a_changed_schema_and_a_lost_log_are_mended(
         assert shop.switch() == 0
 
 
-@pytest.mark.thorough
 def test_a_rejected_update_leaves_no_old_values(
     tmp_path: Path, node: NodeProcess, postgres: Postgres
 ) -> None:
@@ -147,7 +144,6 @@ def test_a_rejected_update_leaves_no_old_values(
     assert outcome.next_values == shop.run("switch").next_values == {"orders.id": 10}
 
 
-@pytest.mark.thorough
 def test_the_edit_that_a_rejection_names_leads_to_the_switch(
     tmp_path: Path, node: NodeProcess, postgres: Postgres
 ) -> None:
@@ -162,7 +158,6 @@ def test_the_edit_that_a_rejection_names_leads_to_the_switch(
     shop.switch()
 
 
-@pytest.mark.thorough
 def test_a_move_that_fails_or_is_given_up_leaves_nothing_in_the_source(
     tmp_path: Path, node: NodeProcess, postgres: Postgres
 ) -> None:
@@ -192,7 +187,6 @@ def test_a_move_that_fails_or_is_given_up_leaves_nothing_in_the_source(
     assert shop.sql(f"SELECT {slots} UNION ALL SELECT FROM pg_publication") == []
 
 
-@pytest.mark.thorough
 def test_the_switch_refuses_writers_and_mends_a_late_write(
     tmp_path: Path, node: NodeProcess, postgres: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -214,7 +208,6 @@ def test_the_switch_refuses_writers_and_mends_a_late_write(
     assert shop.switch() == 1
 
 
-@pytest.mark.thorough
 def test_the_switch_notices_new_tables_and_a_writer_of_an_unlogged_one(
     tmp_path: Path, node: NodeProcess, postgres: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -62,7 +62,7 @@ class Database(Mirror):
 Make = Callable[..., Database]
 
 
-@pytest.fixture(params=["mariadb", pytest.param("mysql", marks=pytest.mark.thorough)])
+@pytest.fixture(params=["mariadb", pytest.param("mysql", marks=pytest.mark.slow)])
 def server(request: pytest.FixtureRequest) -> MariaDB:
     return request.getfixturevalue(request.param)
 
@@ -167,7 +167,7 @@ MARIADB_VALUES = [
 ]
 
 
-@pytest.mark.parametrize("is_compressed", [False, pytest.param(True, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("is_compressed", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_every_type_keeps_its_value_in_the_copy_and_in_the_log(
     database: Make, server: MariaDB, is_compressed: bool
 ) -> None:
@@ -197,7 +197,6 @@ def cell(type_: str, value: Any) -> bytes:
     return column_type(type_).encode(value)
 
 
-@pytest.mark.thorough
 def test_drawn_numbers_and_times_are_equal_in_the_copy_and_in_the_log(
     database: Make, server: MariaDB
 ) -> None:
@@ -240,7 +239,6 @@ def test_drawn_numbers_and_times_are_equal_in_the_copy_and_in_the_log(
     assert len(db.copies["t"]) == 300
 
 
-@pytest.mark.thorough
 def test_the_plan_may_name_an_encoding_and_make_zero_dates_null(database: Make) -> None:
     insert = "INSERT INTO t VALUES (NULL, _latin1 x'c3a9', 0, _cp1250 x'81')"
     db = database(
@@ -275,7 +273,6 @@ KEYS = {
 MARIADB_KEYS = {"UUID": [f"'{uuid.UUID(int=7**n, version=1)}'" for n in range(40, 45)]}
 
 
-@pytest.mark.thorough
 def test_parts_hold_each_row_once_however_the_keys_are_ordered(
     database: Make, server: MariaDB, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -302,7 +299,6 @@ def test_parts_hold_each_row_once_however_the_keys_are_ordered(
     assert len(db.read("loose", 1)) == 4
 
 
-@pytest.mark.thorough
 def test_the_description_has_queries_programs_and_cascades(database: Make, tmp_path: Path) -> None:
     db = database("""
         CREATE TABLE p (id INT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(9) UNIQUE); INSERT INTO p (id) VALUES (1), (7);
@@ -371,7 +367,6 @@ def test_xa_transactions_arrive_when_they_commit_even_after_a_kill(database: Mak
     assert "prepared" not in db.position
 
 
-@pytest.mark.thorough
 def test_positions_lie_between_transactions(database: Make, monkeypatch: pytest.MonkeyPatch) -> None:
     db = database(TABLE)
     db.begin()
@@ -405,7 +400,6 @@ def test_truncate_is_followed_and_a_changed_table_stops_the_log(database: Make) 
 
 
 @pytest.mark.parametrize(("name", "value"), [("binlog_format", "STATEMENT"), ("binlog_row_image", "MINIMAL")])
-@pytest.mark.thorough
 def test_settings_that_lose_changes_are_named(database: Make, name: str, value: str) -> None:
     db = database(TABLE)
     with db.setting(name, value), pytest.raises(ImportProblem, match=f"SET GLOBAL {name} = "):
@@ -416,7 +410,6 @@ def test_settings_that_lose_changes_are_named(database: Make, name: str, value: 
         db.follow()
 
 
-@pytest.mark.thorough
 def test_a_user_is_told_each_privilege_that_is_missing(database: Make, tmp_path: Path) -> None:
     db = database(TABLE)
     db.run(
@@ -436,7 +429,6 @@ def test_a_user_is_told_each_privilege_that_is_missing(database: Make, tmp_path:
         mirror.assert_follows()
 
 
-@pytest.mark.thorough
 def test_the_switch_refuses_a_writer_whose_statements_are_logged(
     database: Make, node: Any, tmp_path: Path
 ) -> None:
@@ -457,7 +449,6 @@ def test_the_switch_refuses_a_writer_whose_statements_are_logged(
     assert sorted(row["id"] for row in moving.cql("SELECT JSON id FROM ks.t")) == [1, 2, 3, 4]
 
 
-@pytest.mark.thorough
 def test_the_switch_mends_what_cascades_have_changed(database: Make, node: Any, tmp_path: Path) -> None:
     db = database("""
         CREATE TABLE p (id INT PRIMARY KEY); INSERT INTO p VALUES (1), (2), (3);
@@ -477,7 +468,6 @@ def test_the_switch_mends_what_cascades_have_changed(database: Make, node: Any, 
     assert rows == [(2, 9, 3), (3, 3, None), (4, 3, 3)]
 
 
-@pytest.mark.thorough
 @pytest.mark.only_with(server="mariadb")
 def test_a_transaction_that_is_in_the_binlog_but_not_yet_visible_is_not_lost(database: Make) -> None:
     db = database(TABLE)
@@ -496,7 +486,6 @@ def test_a_transaction_that_is_in_the_binlog_but_not_yet_visible_is_not_lost(dat
     assert ids(db.follow()) == [1, 2]
 
 
-@pytest.mark.thorough
 @pytest.mark.only_with(server="mariadb")
 def test_following_outlasts_restarts_and_notices_a_binlog_that_is_gone(database: Make) -> None:
     db = database(TABLE)
@@ -551,7 +540,6 @@ def test_keys_and_columns_are_whole_whatever_their_definitions_hold(server: Mari
     assert table.indexes == (("v",),)
 
 
-@pytest.mark.thorough
 def test_text_arrives_as_the_servers_clients_read_it(database: Make, server: MariaDB) -> None:
     charsets = [row[0] for row in server.run(None, "SHOW CHARACTER SET") if row[0] != "binary"]
     codes = [*range(0x500), *range(0x2010, 0x2700), *range(0x3000, 0xD800, 23), *range(0xFF00, 0x10010)]
@@ -720,7 +708,6 @@ def writers(db: Database, address: str = "") -> list[str]:
         return source.open_transactions([db.tables["t"]])
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     "write",
     ["INSERT INTO t VALUES (3, '', 3)", "UPDATE t SET v = 'c' WHERE id = 2", "DELETE FROM t WHERE id = 2"],
@@ -739,7 +726,6 @@ def test_a_user_who_may_only_read_finds_the_open_writes_of_a_table(database: Mak
         assert writers(db, address) == []
 
 
-@pytest.mark.thorough
 @pytest.mark.only_with(server="mariadb")
 def test_a_replica_that_lags_has_transactions_to_come(database: Make) -> None:
     db = database(TABLE)
@@ -770,7 +756,6 @@ def test_a_prepared_transaction_is_named_after_its_session_has_ended(database: M
     assert writers(db) == []
 
 
-@pytest.mark.thorough
 def test_a_follower_is_no_semi_synchronous_replica_and_a_waiting_commit_is_found(database: Make) -> None:
     db = database(TABLE)
     db.begin()
@@ -792,7 +777,6 @@ def test_a_follower_is_no_semi_synchronous_replica_and_a_waiting_commit_is_found
     db.assert_follows()
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("is_followed", [False, True])
 def test_a_large_compressed_transaction_is_never_in_memory(database: Make, is_followed: bool) -> None:
     table = "CREATE TABLE t (id INT PRIMARY KEY, v LONGBLOB)"
@@ -846,7 +830,6 @@ BLOG = """
 """
 
 
-@pytest.mark.thorough
 def test_wordpress_moves_by_its_proposed_plan_from_a_read_only_server(database: Make, node: Any) -> None:
     db = database(BLOG)
     moving = Import(db.folder, [node], Plan(reader(db), new_name(), tuple(db.tables.values())))

@@ -156,7 +156,6 @@ def test_a_plan_reads_back_however_it_was_saved(tmp_path: Path, encoding: str) -
     assert not plan_file.is_edited(path)
 
 
-@pytest.mark.thorough
 def test_one_command_plans_and_copies_and_can_be_repeated(ouro: Ouro, node: NodeProcess) -> None:
     command = ("shop.db", "--yes", "--keyspace", "Planned", "--hosts", f"{node.host}:{node.port}")
     assert json.loads(ouro(*command, "--json").splitlines()[0])["is_whole"]

@@ -198,7 +198,6 @@ def test_each_type_keeps_its_value_in_the_copy_and_in_the_log(database: Callable
     assert [cells(list(one.new.values())) for one in db.changes()] == copied
 
 
-@pytest.mark.thorough
 def test_a_later_value_that_its_type_lacks_is_rejected_until_the_plan_says_text(
     database: Callable[..., Database],
 ) -> None:
@@ -222,7 +221,6 @@ def test_a_later_value_that_its_type_lacks_is_rejected_until_the_plan_says_text(
     assert [row[row[0] + 1] for row in db.rows(table)] == [one[3] for one in odd]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(("encoding", "plain"), [("LATIN1", "ä"), ("SQL_ASCII", b"\xe4")])
 def test_other_encodings_and_odd_names(database: Callable[..., Database], encoding: str, plain: Any) -> None:
     db = database(
@@ -259,7 +257,6 @@ def test_parts_hold_each_row_once_also_later_ones(database: Callable[..., Databa
     assert db.rows(db.tables["loose"], 5) == [[7, n] for n in range(1, 31)]
 
 
-@pytest.mark.thorough
 def test_large_rows_come_in_small_batches(
     database: Callable[..., Database], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -292,7 +289,6 @@ def test_row_security_stops_the_copy(database: Callable[..., Database]) -> None:
             source.log("clerk", [db.tables["t"]], str(db.folder)).begin()
 
 
-@pytest.mark.thorough
 def test_the_description_has_queries_and_leftovers(database: Callable[..., Database]) -> None:
     db = database(
         """CREATE EXTENSION pg_stat_statements; SELECT pg_stat_statements_reset();
@@ -374,7 +370,6 @@ def test_the_source_can_still_write_tables_that_are_not_followed(database: Calla
     assert db.changes() == [Change("named", {"id": 2}, None, "named")]
 
 
-@pytest.mark.thorough
 def test_the_log_has_what_was_open_or_not_on_disk(database: Callable[..., Database]) -> None:
     db = database("CREATE TABLE t (id int PRIMARY KEY)")
     with closing(db.server.connect(db.name)) as writer:
@@ -409,7 +404,6 @@ def test_all_is_confirmed_before_psycopg2_could_confirm_it(
     assert seen[:3] == [2, "confirmed", 3]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("statements", "words"),
     [
@@ -429,7 +423,6 @@ def test_a_changed_schema_stops_the_log(
         db.changes()
 
 
-@pytest.mark.thorough
 def test_other_tables_let_the_slot_advance_and_a_lost_slot_is_noticed(
     database: Callable[..., Database],
 ) -> None:

@@ -26,7 +26,7 @@ pytestmark = pytest.mark.slow
 database = test_postgresql.database
 Make = Callable[..., Database]
 only_18 = pytest.mark.parametrize(
-    "each_postgres", [pytest.param("postgres_18", marks=pytest.mark.thorough)], indirect=True
+    "each_postgres", [pytest.param("postgres_18", marks=pytest.mark.slow)], indirect=True
 )
 
 PLAIN = "CREATE TABLE t (id int PRIMARY KEY, a int NOT NULL); INSERT INTO t VALUES (1, 1);"
@@ -123,7 +123,6 @@ def test_an_import_without_a_trigger_guards_during_the_copy(
     assert db.run(UPDATE)
 
 
-@pytest.mark.thorough
 def test_a_key_dropped_after_the_first_check_is_never_published(
     database: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -156,7 +155,6 @@ def test_generated_columns_never_block_writes(database: Make) -> None:
     assert [one.new["thrice"] for one in db.changes()] == [15]
 
 
-@pytest.mark.thorough
 def test_no_advice_breaks_a_table_of_another_publication(database: Make) -> None:
     db = database(PLAIN + STORED)
     db.run(f"CREATE PUBLICATION theirs FOR {'ALL TABLES' if db.version >= 18 else 'TABLE t (id)'}")
@@ -181,7 +179,6 @@ print(open_source({db.server.url(db.name)!r}).log({db.name!r}, [table], {str(db.
     assert db.run(UPDATE)
 
 
-@pytest.mark.thorough
 def test_the_import_is_no_synchronous_standby(database: Make) -> None:
     db = database(PLAIN)
 
@@ -290,7 +287,6 @@ def test_next_values_lie_beyond_their_columns(database: Make) -> None:
     assert db.source.next_values() == wanted
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("encoding", "name", "stored", "unmapped"),
     [

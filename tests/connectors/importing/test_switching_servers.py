@@ -13,7 +13,7 @@ from ourodb.connectors import addresses
 from ourodb.connectors.importing import planner
 from ourodb.connectors.problems import ImportProblem
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(autouse=True)

@@ -205,7 +205,6 @@ def test_django_moves_with_the_proposed_plan_although_its_tables_fill_later(tmp_
     }]  # fmt: skip
 
 
-@pytest.mark.thorough
 def test_a_plan_of_the_last_release_counts_rows_and_leaves_out_what_it_did(tmp_path, node):
     move = Move(tmp_path, node, ITEMS + NOTES)
     move.path.unlink()

@@ -18,7 +18,7 @@ from tests.harness.nodes import NodeProcess
 from tests.harness.ring import SIMPLE_3, Ring, connect, connect_to, eventually
 from tests.harness.run import IS_FULL, TEST_SECONDS_MAX, seed_of_run
 
-pytestmark = [pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(TEST_SECONDS_MAX)]
+pytestmark = [pytest.mark.slow, pytest.mark.soak(also=True), pytest.mark.timeout(TEST_SECONDS_MAX)]
 
 CLIENTS = 20
 KILLS = 12 if IS_FULL else 2
@@ -124,7 +124,6 @@ def schema_of(node: NodeProcess) -> dict[str, list[str]]:
         session.cluster.shutdown()
 
 
-@pytest.mark.thorough
 def test_conflicting_changes(make_ring: Callable[..., Ring]) -> None:
     seed = seed_of_run()
     print(f"OURO_SEED={seed}")

@@ -359,7 +359,6 @@ def played(
     return run(plan, build, inspect), workloads[0]
 
 
-@pytest.mark.thorough
 def test_one_schema_everywhere_under_all_faults(monkeypatch: pytest.MonkeyPatch) -> None:
     verdict, _ = played(1, tuple(FAULTS), monkeypatch)
     assert verdict.is_ok, "\n".join([*verdict.problems, verdict.line()])
@@ -423,7 +422,6 @@ def assert_found(
     pytest.fail("not found in 5 seeds")
 
 
-@pytest.mark.thorough
 def test_rows_of_a_table_that_was_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
     """The next table of the name gets the incarnation of the one before, and nobody deletes rows."""
     create = evolution.apply
@@ -444,7 +442,6 @@ def test_rows_of_a_table_that_was_dropped(monkeypatch: pytest.MonkeyPatch) -> No
     assert_found(monkeypatch, "seen though its table is gone")
 
 
-@pytest.mark.thorough
 def test_changes_that_are_acknowledged_before_they_are_decided(monkeypatch: pytest.MonkeyPatch) -> None:
     begin = Submissions.submit_change
 
@@ -456,7 +453,6 @@ def test_changes_that_are_acknowledged_before_they_are_decided(monkeypatch: pyte
     assert_found(monkeypatch, "have no order", ("partition", "kill"))
 
 
-@pytest.mark.thorough
 def test_a_keyspace_that_takes_up_what_was_in_the_one_before(monkeypatch: pytest.MonkeyPatch) -> None:
     create = evolution.apply
     before: dict[str, Any] = {}
@@ -473,7 +469,6 @@ def test_a_keyspace_that_takes_up_what_was_in_the_one_before(monkeypatch: pytest
     assert_found(monkeypatch, "the changes of keyspace")
 
 
-@pytest.mark.thorough
 def test_nodes_that_nobody_waits_for(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without waiting and without asking, nodes answer by the schema that they happen to know; those without a vote
     learn of a change late.

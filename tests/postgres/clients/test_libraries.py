@@ -13,7 +13,7 @@ from sqlalchemy import orm
 from tests.clients import ROOT
 from tests.postgres.packages import python_clients
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough]
+pytestmark = pytest.mark.slow
 
 
 class Base(orm.DeclarativeBase):

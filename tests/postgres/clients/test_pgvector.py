@@ -11,7 +11,7 @@ from tests.postgres.tables.sessions import TIMEOUT_S, run
 
 from ourodb.testing.process import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough]
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("dimensions", [16, pytest.param(512, marks=pytest.mark.soak)])

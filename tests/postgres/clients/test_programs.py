@@ -12,7 +12,7 @@ from tests.clients.programs import java, javascript
 from tests.harness import conda
 from tests.postgres.packages import python_clients
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough, pytest.mark.timeout(2 * BUILD_S)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(2 * BUILD_S)]
 
 HERE = Path(__file__).parent
 LAMPS = '1,brass,4.99\n2,"glass, 青",\n'

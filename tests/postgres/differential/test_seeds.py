@@ -37,7 +37,7 @@ def planted(planted_node, plain_postgres):
     return Judge(planted_node.postgres_url(), plain_postgres.url(plain_postgres.new_database()))
 
 
-@pytest.mark.parametrize(("server", "seeds"), sampled(SEEDS, gate=SEEDS[:1]))
+@pytest.mark.parametrize(("server", "seeds"), sampled(SEEDS, usual=SEEDS[:1]))
 def test_seeds_give_postgresqls_outcomes(request, plain_url, server, seeds):
     judge, waits = Judge(request.getfixturevalue(server), plain_url), 0
     for seed in seeds:

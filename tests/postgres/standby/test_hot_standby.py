@@ -18,7 +18,7 @@ from tests.harness.postgres import Postgres
 from tests.harness.ring import eventually
 from tests.postgres.standby.pairs import TIMEOUT_S, Pair
 
-pytestmark = [pytest.mark.slow, pytest.mark.thorough]
+pytestmark = pytest.mark.slow
 
 SCHEMA = """
 CREATE TABLE lamps (id serial PRIMARY KEY, name text COLLATE "C" UNIQUE, tags int[], note text);

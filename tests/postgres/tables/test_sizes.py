@@ -41,7 +41,7 @@ def little_url(little_node):
 
 
 @pytest.mark.usefixtures("postgres_programs")
-@pytest.mark.parametrize(("server", "undone", "kept"), sampled(COPIES, gate=COPIES[:1]))
+@pytest.mark.parametrize(("server", "undone", "kept"), sampled(COPIES, usual=COPIES[:1]))
 def test_a_large_copy_joins_old_rows_and_keeps_its_constraints(request, connect, server, undone, kept):
     one = connect(request.getfixturevalue(server))
     run(one, f"CREATE TABLE t {COLUMNS}; ALTER TABLE t ADD FOREIGN KEY (id) REFERENCES t INITIALLY DEFERRED")

@@ -71,7 +71,7 @@ def run(
     return workload.problems(), stage
 
 
-@pytest.mark.parametrize("seed", sampled(range(2), gate=[0]))
+@pytest.mark.parametrize("seed", sampled(range(2), usual=[0]))
 @pytest.mark.parametrize(
     ("workload", "nodes", "factor"),
     [

@@ -15,7 +15,6 @@ from cassandra.cluster import NoHostAvailable, Session
 from cassandra.concurrent import execute_concurrent_with_args
 from tests.harness.keyspaces import keyspace_cql
 from tests.harness.ring import eventually
-from tests.harness.variants import variants
 
 from ourodb.cli.repair import verify
 from ourodb.testing import cluster
@@ -57,7 +56,7 @@ def found(session: Session, query: str) -> list[int]:
     return sorted(row.id for row in session.execute(query))
 
 
-@pytest.mark.parametrize("place", variants(PLACES, usual=["leaders"]))
+@pytest.mark.parametrize("place", PLACES)
 def test_made_while_rows_are_written_and_a_node_dies(ring: Ring, place: str) -> None:
     """Broken, an index lacks what was written while it was built, or while one of its nodes was down."""
     ring.session.execute(f"CREATE KEYSPACE {place} WITH replication = {PLACES[place]}")
@@ -169,7 +168,7 @@ def test_entries_of_rows_that_moved_away_are_deleted(
         assert found(session, "SELECT id FROM things WHERE colour = 5") == list(range(5, ROWS, COLOURS))
 
 
-@pytest.mark.parametrize("place", variants(PLACES, usual=["ring"]))
+@pytest.mark.parametrize("place", PLACES)
 def test_they_come_and_go_while_queries_run(ring: Ring, place: str) -> None:
     """Broken, a query that meets a change of the schema misses rows, or fails for nothing."""
     keyspace = f"{place}_changing"

@@ -121,7 +121,7 @@ def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("has_leaders", [False, True], ids=["ring", "leaders"])
-@pytest.mark.parametrize("nodes", [1, pytest.param(4, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("nodes", [1, pytest.param(4, marks=pytest.mark.slow)])
 def test_writes_between_the_steps_of_a_read(
     nodes: int, has_leaders: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

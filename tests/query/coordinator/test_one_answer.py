@@ -12,7 +12,7 @@ from tests.query.coordinator.answers import run
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", sampled([3, 12, 17, 20], gate=[3, 12]))
+@pytest.mark.parametrize("seed", sampled([3, 12, 17, 20], usual=[3, 12]))
 def test_all_ways_to_find_rows_give_one_answer(seed: int) -> None:
     assert run(seed) > 200
 

@@ -37,7 +37,7 @@ def timed(ring: Distant, query: str) -> tuple[list[list[int | None]], float]:
             for layout in ((RING, True), (RING, False), (LEADERS, True), (BY_KEY, False))
             for shape in ((3_200, 1), (640, 5), (1, 3_200))
         ],
-        gate=[
+        usual=[
             (RING, True, 640, 5),
             (RING, False, 1, 3_200),
             (LEADERS, True, 1, 3_200),
@@ -114,7 +114,7 @@ def test_pieces_of_a_partition_show_one_state(kind: str, query: str, monkeypatch
         assert list(found) == [found[0]] * 60
 
 
-@pytest.mark.parametrize("seed", sampled(range(3), gate=[0]))
+@pytest.mark.parametrize("seed", sampled(range(3), usual=[0]))
 def test_replicas_that_differ_from_the_surveyed_one(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CHUNK_KEYS_PER_PASS", 8)
     ring, draw = Distant(), Random(seed)

@@ -42,8 +42,8 @@ def test_only_a_sleeper_scans_once_entries_are_dropped(cause: str, monkeypatch: 
     ("keyspace", "tables"),
     [
         ("", ["t"]),
-        pytest.param("", [], marks=pytest.mark.thorough),
-        pytest.param(LEADERS, ["t"], marks=pytest.mark.thorough),
+        pytest.param("", [], marks=pytest.mark.slow),
+        pytest.param(LEADERS, ["t"], marks=pytest.mark.slow),
         (LEADERS, []),
     ],
     ids=["ring-table", "ring-keyspace", "leaders-table", "leaders-keyspace"],

@@ -159,7 +159,7 @@ def in_three_centres(nodes: int, keyspace: str) -> Ring:
 
 
 @both_kinds
-@pytest.mark.parametrize("nodes", [3, pytest.param(6, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("nodes", [3, pytest.param(6, marks=pytest.mark.slow)])
 def test_a_dead_data_centre_of_three_stops_neither_rows_nor_marks(nodes: int, keyspace: str) -> None:
     ring = in_three_centres(nodes, keyspace)
     old = caught_up(ring)

@@ -122,7 +122,7 @@ def test_a_position_outlasts_the_crash_of_each_node(keyspace: str) -> None:
     assert follower.scans == 1
 
 
-@pytest.mark.parametrize("factor", [1, pytest.param(3, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("factor", [1, pytest.param(3, marks=pytest.mark.slow)])
 def test_a_sleeper_needs_no_scan_after_nodes_have_joined(factor: int) -> None:
     """The rows have left the nodes that named them."""
     ring = ring_with(nodes=factor, factor=factor)
@@ -149,7 +149,6 @@ def test_the_only_index_of_some_rows_leaves(is_awake: bool, scans: int) -> None:
     assert (follower.values(), follower.scans) == ({8: 1, 9: 1}, scans)
 
 
-@pytest.mark.thorough
 def test_a_node_that_came_and_went_unseen_counts_as_missing() -> None:
     ring = ring_with(nodes=1, factor=1)
     follower = caught_up(ring)
@@ -161,7 +160,6 @@ def test_a_node_that_came_and_went_unseen_counts_as_missing() -> None:
     assert follower.values() == expected
 
 
-@pytest.mark.thorough
 def test_a_dead_node_is_removed_without_a_scan_and_then_another_may_die() -> None:
     ring = ring_with(nodes=4)
     follower = caught_up(ring)

@@ -255,7 +255,7 @@ class Player:
 
 
 @pytest.mark.parametrize(
-    ("name", "seed"), sampled(product(LAYOUTS, (1, 2, 3)), gate=[("three", 1), *product(LAYOUTS, [2])])
+    ("name", "seed"), sampled(product(LAYOUTS, (1, 2, 3)), usual=[("three", 1), *product(LAYOUTS, [2])])
 )
 def test_bundles_change_no_response_and_no_row(name: str, seed: int) -> None:
     layout, forms = LAYOUTS[name], FORMS[:1] if seed == 1 else FORMS

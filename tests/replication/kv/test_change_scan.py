@@ -172,7 +172,6 @@ def test_followers_keep_compacted_entries_until_the_next_scan(ring: Seated) -> N
     ring.until(lambda: not archived_bytes(ring))
 
 
-@pytest.mark.thorough
 def test_only_a_new_range_scans_its_rows() -> None:
     """An outage of the target and a rolling restart must not read a large table."""
     ring = far_ranges()

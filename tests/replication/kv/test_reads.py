@@ -86,7 +86,7 @@ def test_reads_equal_a_dict_on_one_node() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", sampled(range(4), gate=[0, 1]))
+@pytest.mark.parametrize("seed", sampled(range(4), usual=[0, 1]))
 def test_reads_equal_a_dict_through_splits_merges_moves_and_elections(
     seed: int, request: pytest.FixtureRequest
 ) -> None:

@@ -44,7 +44,7 @@ from ourodb.sim.workloads.register import RegisterWorkload
 from ourodb.sim.workloads.set import SetWorkload
 from ourodb.testing.stage import Client, RingStage
 
-pytestmark = [pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(TEST_SECONDS_MAX)]
+pytestmark = [pytest.mark.slow, pytest.mark.soak(also=True), pytest.mark.timeout(TEST_SECONDS_MAX)]
 
 CREWS = [
     (RegisterWorkload, 8),
@@ -130,7 +130,6 @@ def wrong_clock(ring: Ring, clocks: Clocks, ahead_s: int) -> Fault:
     return Fault(f"clock {ahead_s:+} s", step_to(ahead_s), step_to(0))
 
 
-@pytest.mark.thorough
 def test_killed_stopped_told_another_time_split_and_led_by_others(
     make_ring: Callable[..., Ring], tmp_path: Path
 ) -> None:

@@ -189,7 +189,7 @@ def test_a_large_schema_change_holds_up_no_heartbeats(through: int) -> None:
     assert ring.carried(0, 2) + ring.carried(1, 2) - before < 1.5 * 600_000, "one copy, and heartbeats"
 
 
-@pytest.mark.parametrize("round_trip_ms", sampled([300, 800, 1_200], gate=[300, 1_200]))
+@pytest.mark.parametrize("round_trip_ms", sampled([300, 800, 1_200], usual=[300, 1_200]))
 def test_distant_nodes_serve_every_kind_of_request_and_elect_leaders(round_trip_ms: int) -> None:
     ring = Distant(round_trip_ms, None)
     ring.run_for(20)

@@ -109,7 +109,6 @@ def check_from_the_end(session: Session, replication: str) -> None:
         session.execute("DROP KEYSPACE turned")
 
 
-@pytest.mark.thorough
 def test_from_the_end(session: Session) -> None:
     check_from_the_end(session, SIMPLE_3)
 

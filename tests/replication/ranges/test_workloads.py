@@ -31,7 +31,7 @@ OPTIONS: Final[dict[str, Any]] = {
 
 
 @pytest.mark.parametrize(
-    "workload", sampled(["register", "append", "set", "counter", "monotonic"], gate=["monotonic"])
+    "workload", sampled(["register", "append", "set", "counter", "monotonic"], usual=["monotonic"])
 )
 def test_nothing_is_ever_wrong_where_there_are_leaders(workload: str) -> None:
     for seed in (1,):
@@ -40,7 +40,6 @@ def test_nothing_is_ever_wrong_where_there_are_leaders(workload: str) -> None:
         assert sum(verdict.struck.values()) > 1
 
 
-@pytest.mark.thorough
 def test_leaders_are_moved_and_no_request_fails() -> None:
     """Whoever moves a leader to make a node idle would stop clients for it."""
     plan = Plan(1, "append", consistency=GLOBAL, faults=("lead",), seconds=4, quiet_seconds=2, gap_ms_max=400)

@@ -20,7 +20,6 @@ KEYS = 400
 REPLAYED_SECONDS_MAX = limits.BATCH_LOG_REPLAY_MS / 1000 + 40
 
 
-@pytest.mark.thorough
 def test_replay(network: Callable[[int], Network], make_ring: Callable[..., Ring]) -> None:
     """One copy of each row, and batches of two rows: one on a node that the coordinator reaches, one on a node that it
     doesn't. It dies before it gives up. Where two others kept the batch, they finish it; else nothing was written.

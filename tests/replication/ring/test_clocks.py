@@ -18,7 +18,7 @@ from ourodb.sim.workloads.counter import CounterWorkload
 from ourodb.sim.workloads.monotonic import MonotonicWorkload
 from ourodb.sim.workloads.register import RegisterWorkload
 
-pytestmark = [pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(TEST_SECONDS_MAX)]
+pytestmark = [pytest.mark.slow, pytest.mark.soak, pytest.mark.timeout(TEST_SECONDS_MAX)]
 
 STEP_S = 60
 CREWS = [(RegisterWorkload, 8), (CounterWorkload, 3), (MonotonicWorkload, 3)]

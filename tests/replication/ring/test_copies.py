@@ -146,7 +146,6 @@ def test_read_repair(frail_ring: Ring, session: Session, stale: NodeProcess) -> 
     through_stale.cluster.shutdown()
 
 
-@pytest.mark.thorough
 def test_scans_repair(frail_ring: Ring, session: Session, stale: NodeProcess) -> None:
     """The same for a scan of the whole ring, page by page."""
     query = SimpleStatement("SELECT id, c, v FROM scanned", consistency_level=Level.ALL, fetch_size=7)

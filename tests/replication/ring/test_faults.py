@@ -27,13 +27,18 @@ from tests.harness.run import (
 
 from ourodb.base.limits import GOSSIP_ROUND_MS
 
-pytestmark = [pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(TEST_SECONDS_MAX)]
+pytestmark = [pytest.mark.slow, pytest.mark.soak(also=True), pytest.mark.timeout(TEST_SECONDS_MAX)]
 
 
 def play(ring: Ring, faults: list[Fault], *, quorum_is_up: bool = True) -> None:
     run = Run(ring, seed_of_run(), faults, quorum_is_up=quorum_is_up)
     run.play(CREWS)
     run.judge()
+
+
+@pytest.mark.gate
+def test_a_node_is_killed(make_ring: Callable[..., Ring]) -> None:
+    play(make_ring(gossip_ms=GOSSIP_ROUND_MS).start(), [KILL])
 
 
 def test_killed_stopped_or_cut_off(network: Callable[[int], Network], make_ring: Callable[..., Ring]) -> None:

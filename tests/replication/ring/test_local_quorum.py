@@ -125,8 +125,7 @@ def test_where_clients_keep_to_nothing_there_is_one_side() -> None:
 # --- Production nodes
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize("workload", sampled(TO_SIDES, gate=["counter", "deletion"]))
+@pytest.mark.parametrize("workload", sampled(TO_SIDES, usual=["counter", "deletion"]))
 def test_each_data_centre_keeps_its_promises(workload: str) -> None:
     """Whatever becomes of the link between them, and of nodes."""
     faults = ("dc", "partition", "kill", "pause", "loss", "full")
@@ -144,7 +143,6 @@ def test_each_data_centre_keeps_its_promises(workload: str) -> None:
     assert verdict.calm[1] > 100
 
 
-@pytest.mark.thorough
 def test_data_centres_that_do_not_hear_each_other_go_on() -> None:
     world = World(1)
     world.start(world.add_machines(6, build_node, data_centers=2))

@@ -200,7 +200,7 @@ def truncated(apart: Apart) -> None:
     assert ring.world.run_until(lambda: not any([*noted(one.ports.store)] for one in nodes), 60)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("meanwhile", "layout"),
     [

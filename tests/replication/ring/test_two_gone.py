@@ -150,7 +150,7 @@ class Steady:
         self.done_s.append(time.monotonic())
 
 
-@pytest.mark.timed
+@pytest.mark.soak(also=True)
 def test_both_sides_of_a_cut(network: Callable[[int], Network], make_ring: Callable[..., Ring]) -> None:
     """Five nodes, cut in three and two: each side serves at ONE what it has a copy of, says the right numbers at
     QUORUM, and takes anything at ANY; in the end every copy is the newest."""

@@ -26,9 +26,8 @@ LEISURE = 20
 """Of clients that only have to be heard in every second: each asks four times in one."""
 
 
-@pytest.mark.thorough
-# The seeds of ``make test-all`` draw the other workloads.
-@pytest.mark.parametrize("workload", sampled(sorted(WORKLOADS), gate=["columns"]))
+# The seeds of ``make long`` draw the other workloads.
+@pytest.mark.parametrize("workload", sampled(sorted(WORKLOADS), usual=["columns"]))
 def test_nodes_keep_their_promises_under_all_faults(workload: str) -> None:
     consistency = "global" if workload in ONLY_LED else "eventual"
     plan = Plan(

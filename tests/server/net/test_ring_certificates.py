@@ -91,12 +91,11 @@ def get(node: RingNode, path: str, context: ssl.SSLContext | None) -> tuple[int,
         return answer.status, answer.read()
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     "make",
     [
         public_style,
-        *[pytest.param(make, marks=pytest.mark.thorough) for make in (own_authority, client_certificates)],
+        *[pytest.param(make, marks=pytest.mark.slow) for make in (own_authority, client_certificates)],
     ],
 )
 def test_join_renewal_join_of_tables_backup_and_page(

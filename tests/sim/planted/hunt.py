@@ -13,7 +13,7 @@ hunt passes over such a seed only if it runs clean without the patch.
 A run costs by its operations. So a hunt under faults gives its clients ``leisure``, and one for a race is ``BRIEF``.
 
 Pass the mistake to ``hunt`` with the words that the checker should report, a workload and faults.
-``test_settlement.py`` is the shortest example. All tests of this folder are ``thorough``.
+``test_settlement.py`` is the shortest example. All tests of this folder are ``slow``.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from ourodb.base import limits
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.transactions.recovery import Recovery
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 INTENT_MS: Final = 300
 HALF: Final = "half a transfer"

@@ -34,7 +34,7 @@ from ourodb.sim.workloads.open_transactions.cache import AFTER_ALL, Cache, Part,
 from ourodb.sim.workloads.open_transactions.servers import Servers
 from ourodb.sim.workloads.open_transactions.workload import OpenWorkload, Setting
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 BANK = Setting(("bank",), pause_ms_max=5, cache_parts_max=32)
 LISTS, NAMES, FAMILIES, SPACES = (

@@ -23,7 +23,7 @@ from ourodb.replication.kv.replica.read_server import SeatReadServer
 from ourodb.replication.kv.replica.versions import Versions
 from ourodb.replication.ranges.replica.pieces import RESOLVED, ROWS
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 
 def skipping(is_skipped: Callable[[int], bool]) -> Mistake:

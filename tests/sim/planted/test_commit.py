@@ -28,7 +28,7 @@ from ourodb.replication.ranges.transactions.parallel import Attempt, Share
 from ourodb.replication.ranges.transactions.participant import OnAnswer
 from ourodb.replication.ranges.write_messages import Outcome, Prepare
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 
 def a_commit_without_votes(patch: pytest.MonkeyPatch) -> None:

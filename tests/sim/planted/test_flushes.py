@@ -32,7 +32,7 @@ from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents, In
 from ourodb.replication.ranges.replica.intent_blocks import LAST, Block, Layer
 from ourodb.storage.engine.families import LOG
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 FLUSHING = prepared(replace(BANK, flushes_one_in=1), lambda patch: None)
 CASES: dict[str, Mistake] = {

@@ -35,7 +35,7 @@ from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
 from ourodb.replication.ranges.replica.seals import Seals
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 LOST = "has lost a lock"
 TRANSFERS = replace(BANK, acts=("transfer",), splits=2, races_clocks=False, keeps_locks=True)

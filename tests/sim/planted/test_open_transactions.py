@@ -81,7 +81,7 @@ from ourodb.sim.workloads.open_transactions.workload import Setting
 from ourodb.storage.purge import dead_spans
 from ourodb.storage.write.apply import TableUse
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 CYCLE = "before themselves"
 LEFTOVERS = "intents and"

@@ -12,7 +12,7 @@ from ourodb.sim import pins
 from ourodb.sim.ouro import build_node
 from ourodb.sim.run import Plan, run
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 MISTAKES = {
     "reaches across the border": (range_placement, "missing_borders", lambda view: {}),

@@ -25,7 +25,7 @@ from ourodb.replication.kv.gateway.session_writes import SessionWrites
 from ourodb.replication.kv.messages.protocol import ENTRIES, LOCK, MOVED
 from ourodb.replication.kv.replica.timestamp_oracle import TimestampOracle
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 
 def ending_its_seat(right: Any, self: SessionWrites) -> None:

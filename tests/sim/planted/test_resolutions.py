@@ -23,7 +23,7 @@ from ourodb.replication.kv.replica.read_server import SeatReadServer
 from ourodb.replication.ranges.replica.deferred_changes import DeferredChanges
 from ourodb.replication.ranges.replica.replica import RangeReplica
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 
 def within(owner: object, name: str, inner: type, method: str, wrong: Callable[..., None]) -> Mistake:

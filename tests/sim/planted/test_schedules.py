@@ -21,7 +21,7 @@ from ourodb.replication.ranges.transactions import gateway, participant, recover
 from ourodb.replication.ranges.transactions.participant import Participant
 from ourodb.replication.ranges.write_messages import Command
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 Mistake = Callable[[pytest.MonkeyPatch], None]
 

@@ -92,7 +92,7 @@ from ourodb.sim.workloads.open_transactions.backend import Backend
 from ourodb.sim.workloads.open_transactions.cache import Cache
 from ourodb.storage.write.checked_spans import Checks
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 
 def told_only_once(right: Any, self: InvalidationLog, since_us: int, reader: int) -> Any:

@@ -30,7 +30,7 @@ def foreign_acknowledgements_counted(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Route, "_need", of_anybody)
 
 
-@pytest.mark.parametrize("workload", sampled(["set", "deletion"], gate=["set"]))
+@pytest.mark.parametrize("workload", sampled(["set", "deletion"], usual=["set"]))
 def test_acknowledgements_of_the_other_data_centre_that_count(workload: str) -> None:
     hunt(
         foreign_acknowledgements_counted,

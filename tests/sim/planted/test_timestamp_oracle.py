@@ -36,7 +36,7 @@ from ourodb.replication.ranges.replica.locks import Purpose
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 
 def fixed(owner: type, name: str, value: Callable[[Any], object]) -> Mistake:

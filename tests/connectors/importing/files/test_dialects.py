@@ -96,7 +96,7 @@ def test_cqlsh(path: Path) -> None:
         assert read(path).rows == rows
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.skipif(not is_here(), reason="MariaDB isn't installed")
 def test_mariadb(path: Path) -> None:
     forms = [
@@ -122,7 +122,7 @@ def test_mariadb(path: Path) -> None:
     assert not different, "\n".join(map(repr, different))
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("orient", ["columns", "index", "split", "table", "records"])
 def test_pandas_json(path: Path, orient: str) -> None:
     import pandas as pd

@@ -141,7 +141,7 @@ MOMENTS = (
 )
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "cells", [NUMBERS, MOMENTS, "03:04:05|3:04:05|03:04|24:00:00"], ids=["numbers", "dates", "times"]
 )

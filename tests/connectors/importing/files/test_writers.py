@@ -30,7 +30,7 @@ from tests.harness.run import IS_FULL
 from ourodb.base import limits
 from ourodb.connectors.problems import ImportProblem
 
-pytestmark = pytest.mark.timed
+pytestmark = pytest.mark.soak(also=True)
 
 START = datetime(1960, 1, 1, tzinfo=UTC)
 TEXTS = {
@@ -191,8 +191,8 @@ def check(write: Writer, path: Path, seeds: range, *, has_empty_text: bool = Fal
     ("dialect", "seeds"),
     [
         ("excel", seeds_from(0, 200, usual=50)),
-        pytest.param("unix", seeds_from(200, 100), marks=pytest.mark.thorough),
-        pytest.param("excel-tab", seeds_from(300, 100), marks=pytest.mark.thorough),
+        pytest.param("unix", seeds_from(200, 100), marks=pytest.mark.slow),
+        pytest.param("excel-tab", seeds_from(300, 100), marks=pytest.mark.slow),
     ],
 )
 def test_pythons_csv(path: Path, dialect: str, seeds: range) -> None:
@@ -203,7 +203,7 @@ def test_pythons_csv(path: Path, dialect: str, seeds: range) -> None:
     check(write, path, seeds)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_pandas(path: Path) -> None:
     import pandas as pd
 
@@ -221,7 +221,7 @@ def test_pandas(path: Path) -> None:
     check(write, path, seeds_from(400, 100))
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["text", "csv"])
 def test_postgresqls_copy(path: Path, postgres: Postgres, form: str) -> None:  # noqa: F811
     from psycopg2.extras import execute_values
@@ -240,7 +240,7 @@ def test_postgresqls_copy(path: Path, postgres: Postgres, form: str) -> None:  #
         check(write, path, seeds_from(500, 100), has_empty_text=True)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_ouro_export(path: Path, node: NodeProcess) -> None:
     keyspace = Keyspace(node, "")
     types = {"id": "bigint", **{name: kind for name, (kind, _) in KINDS.items()}, **BESIDE_NULLS}

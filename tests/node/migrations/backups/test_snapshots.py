@@ -12,7 +12,7 @@ from tests.harness.released import VERSIONS, sources
 
 from ourodb.client.admin import call
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 SHOP = (
     "CREATE KEYSPACE shop WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",

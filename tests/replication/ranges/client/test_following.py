@@ -24,7 +24,6 @@ PYTHON = ROOT / ".venv-scylla" / "bin" / "python"
 SCRIPT = ROOT / "tests" / "clients" / "following_script.py"
 
 
-@pytest.mark.thorough
 def test_scyllas_driver_follows_leaders(frail_ring: Ring) -> None:
     if not PYTHON.exists():
         pytest.fail("The environment of scylla-driver is missing: run `make setup`.")

@@ -47,7 +47,6 @@ def send_away(node: NodeProcess, how: str, number: int) -> None:
     eventually(is_decided, f"node {number} is going", MOVE_SECONDS_MAX)
 
 
-@pytest.mark.thorough
 def test_copies_go_where_the_nodes_are(make_ring: Callable[..., Ring]) -> None:
     """A fourth node joins, a dead one is removed, copies become fewer, and one more node leaves."""
     ring = make_ring(4)

@@ -171,7 +171,7 @@ def test_no_false_alarm(case: str) -> None:
         assert not any(warnings(ring, "slow"))
 
 
-@pytest.mark.parametrize("bytes_per_s", sampled([44_000, 250_000, 400_000, 600_000], gate=[44_000, 400_000]))
+@pytest.mark.parametrize("bytes_per_s", sampled([44_000, 250_000, 400_000, 600_000], usual=[44_000, 400_000]))
 def test_a_leader_that_fills_equal_links_stays(bytes_per_s: int) -> None:
     ring = with_leaders()
     ring.done(0, "ALTER TABLE ks.t ADD b blob")

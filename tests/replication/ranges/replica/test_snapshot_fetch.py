@@ -77,7 +77,6 @@ def test_large_entries_of_all_ranges_together_are_bounded() -> None:
     led.finish()
 
 
-@pytest.mark.thorough
 def test_rows_are_fetched_once_though_logs_are_soon_cut() -> None:
     """Entries since then are kept until a copy far away has asked for them."""
     led = Led("indexed", leisure=4)

@@ -58,7 +58,7 @@ def total(ring: Ring) -> int | None:
     return as_int(ring.done(0, "SELECT sum(cents) FROM bank.accounts").rows[0][0])
 
 
-@pytest.mark.parametrize(("nodes", "ranges"), sampled([(3, 100), (3, 20), (5, 10)], gate=[(3, 20), (5, 10)]))
+@pytest.mark.parametrize(("nodes", "ranges"), sampled([(3, 100), (3, 20), (5, 10)], usual=[(3, 20), (5, 10)]))
 def test_five_round_trips_from_any_node_to_ranges_that_rest(nodes: int, ranges: int) -> None:
     ring = far_bank(nodes, ranges)
     quiescences = [ring.node(at).range_store.quiescence for at in range(nodes)]
@@ -102,7 +102,7 @@ def test_commits_go_on_under_overload() -> None:
 
 
 @pytest.mark.parametrize(
-    ("ranges", "round_trip_ms"), sampled(product([2, 16], [150, 300]), gate=[(2, 150), (16, 300)])
+    ("ranges", "round_trip_ms"), sampled(product([2, 16], [150, 300]), usual=[(2, 150), (16, 300)])
 )
 def test_eight_clients_of_hot_rows_commit_steadily_or_are_refused(ranges: int, round_trip_ms: int) -> None:
     ring = far_bank(3, ranges, round_trip_ms)

@@ -128,7 +128,7 @@ def test_transactions_agree_with_the_model(client: Client) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", sampled([1, 2], gate=[1]))
+@pytest.mark.parametrize("seed", sampled([1, 2], usual=[1]))
 def test_they_agree_where_each_read_takes_several_chunks(
     client: Client, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -136,9 +136,9 @@ def test_they_agree_where_each_read_takes_several_chunks(
     assert Comparison(client, seed, 12).run(150)["done"]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("seed", "size"), sampled([(3, 1), (4, 1_023), (5, 1_025), (6, 5_001), (7, 100_000)], gate=[(5, 1_025)])
+    ("seed", "size"), sampled([(3, 1), (4, 1_023), (5, 1_025), (6, 5_001), (7, 100_000)], usual=[(5, 1_025)])
 )
 def test_they_agree_in_partitions_of_any_size(client: Client, seed: int, size: int) -> None:
     assert Comparison(client, seed, size).run(300)["done"]

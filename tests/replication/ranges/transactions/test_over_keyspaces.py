@@ -166,7 +166,7 @@ def test_a_replica_that_fetches_its_rows_keeps_the_record_that_replaced_an_inten
     assert (intents.by_position, kept.position, kept.at_us, kept.others) == ({}, position, 20, record.others)
 
 
-@pytest.mark.parametrize("seed", sampled(range(4), gate=[0, 1]))
+@pytest.mark.parametrize("seed", sampled(range(4), usual=[0, 1]))
 def test_a_keyspace_has_all_or_nothing_whatever_goes_wrong(ring: Ring, seed: int) -> None:
     """Messages are lost, late or doubled, a node dies, and one of three keyspaces is dropped."""
     chance, names = random.Random(seed), ["first", "ks", "last"]

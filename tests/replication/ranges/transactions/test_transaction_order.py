@@ -93,7 +93,7 @@ def filled(text: str, cart: int, no: int, value: int) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("carts", sampled([1, 2, 3], gate=[1, 3]))
+@pytest.mark.parametrize("carts", sampled([1, 2, 3], usual=[1, 3]))
 @pytest.mark.parametrize("deletion", DELETIONS)
 def test_what_is_written_after_a_deletion_stays(ring: Ring, deletion: str, carts: int) -> None:
     for turned in (False, True):
@@ -105,7 +105,7 @@ def test_what_is_written_after_a_deletion_stays(ring: Ring, deletion: str, carts
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", sampled(range(24), gate=range(9)))
+@pytest.mark.parametrize("seed", sampled(range(24), usual=range(9)))
 def test_any_statements_are_as_one_after_the_other(ring: Ring, seed: int) -> None:
     chance = random.Random(seed)
     kinds = [*DELETIONS, *WRITES, *WRITES, *READS[: seed % 3]]

@@ -43,7 +43,6 @@ def status(node: NodeProcess) -> str:
     return " ".join(ouro(node, "status").split())
 
 
-@pytest.mark.thorough
 def test_deletions_wait_for_a_node_that_is_away_for_long(make_ring: Callable[..., Ring]) -> None:
     options = ("--hint-window", str(hours.WINDOW_S), "--heal-after", "0")
     ring = make_ring(3, options=options, kind=HastyNode).start()

@@ -56,8 +56,8 @@ def absence(hand: Hand) -> Script:
     hand.release(victim)
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize("seed", sampled(range(SEEDS), gate=[2, 3]))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", sampled(range(SEEDS), usual=[2, 3]))
 def test_no_row_comes_back_none_is_lost_and_tombstones_go(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     strike, note = Nemesis.run, Missed.note
     without_hints: list[NodeId] = []

@@ -138,7 +138,7 @@ class Replicas:
 
 
 @pytest.mark.parametrize("mode", MODES)
-@pytest.mark.parametrize("nodes", sampled(range(2, 7), gate=[2, 3, 4]))
+@pytest.mark.parametrize("nodes", sampled(range(2, 7), usual=[2, 3, 4]))
 def test_every_state(nodes: int, mode: str) -> None:
     """With up to three replicas each state has each kind of tombstone; with more the kinds take turns."""
     replicas = Replicas(nodes, mode)

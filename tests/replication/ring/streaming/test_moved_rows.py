@@ -72,7 +72,6 @@ def test_a_keyspace_gets_more_copies_and_then_fewer(make_ring: Callable[..., Rin
     session.cluster.shutdown()
 
 
-@pytest.mark.thorough
 def test_a_data_centre_gets_copies(make_ring: Callable[..., Ring]) -> None:
     """A second data centre is there without rows, until ALTER KEYSPACE gives it its own copies: then it needs the first
     one no longer.

@@ -16,7 +16,7 @@ from tests.harness.run import CREWS, IS_FULL, TEST_SECONDS_MAX
 from ourodb.base.limits import GOSSIP_ROUND_MS
 from ourodb.sim.workloads.stage import Script
 
-pytestmark = [pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(TEST_SECONDS_MAX)]
+pytestmark = [pytest.mark.slow, pytest.mark.soak(also=True), pytest.mark.timeout(TEST_SECONDS_MAX)]
 
 ROWS = 2_000
 BULK = 200_000
@@ -54,7 +54,6 @@ def _everything(
     yield from run.decommission(nodes[0])
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("number", range(5 if IS_FULL else 1))
 def test_operations_that_are_disturbed(make_ring: Callable[..., Ring], number: int) -> None:
     """A node that joins, one that it copies from, the metadata's leader, or a coordinator that misses what is decided
