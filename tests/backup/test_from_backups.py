@@ -115,6 +115,7 @@ def test_a_dropped_table_is_back_with_one_command(target: Ring, name: str, kind:
     )
 
 
+@pytest.mark.smoke
 def test_a_table_beside_itself(source: Source, saved: str) -> None:
     """Broken, its indexes and views collide with those of the original, or find nothing."""
     ring, session = source.ring, source.ring.session

@@ -48,6 +48,7 @@ def table() -> str:
 # --- connections and metadata -----------------------------------------------------------------------------------
 
 
+@pytest.mark.smoke
 def test_connection_is_as_asked(cluster: Cluster, session: Session, way: tuple[int, str | None]) -> None:
     version, compression = way
     assert cluster.protocol_version == version
@@ -241,6 +242,7 @@ def test_metadata_changed_after_alter(session: Session, way: tuple[int, str | No
     assert session.execute(select, (1,)).one()._asdict() == {"k": 1, "b": "new", "c": 3}
 
 
+@pytest.mark.smoke
 def test_paging(session: Session, table: str) -> None:
     session.execute(f"CREATE TABLE {table} (p int, c int, v text, PRIMARY KEY (p, c))")
     insert = session.prepare(f"INSERT INTO {table} (p, c, v) VALUES (?, ?, ?)")

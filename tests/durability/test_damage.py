@@ -51,6 +51,7 @@ def _written(folder: Path, *, in_files: bool) -> tuple[Path, dict[bytes, bytes]]
     return written, truth
 
 
+@pytest.mark.smoke
 def test_a_flip_in_the_log_is_refused(logged: tuple[Path, dict[bytes, bytes]], tmp_path: Path) -> None:
     """Broken, rows after the flip are gone although they were acknowledged, and nobody is told."""
     folder, truth = logged

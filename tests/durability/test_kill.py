@@ -127,6 +127,7 @@ class Writer:
             assert client.query(f"SELECT owner FROM k.locks WHERE n = {n}") == [[me.to_bytes(4)]]
 
 
+@pytest.mark.smoke
 @pytest.mark.timeout(600)
 def test_acknowledged_writes_survive_kill(tmp_path: Path) -> None:
     """Broken, a client was told that its write is safe, and it is gone after a crash of the process."""

@@ -17,6 +17,30 @@ HERE = Path(__file__).resolve().parent
 SCRIPTS = sorted(HERE.glob("*.cql"))
 
 
+@pytest.mark.smoke(
+    "aggregates",
+    "arithmetic",
+    "compact_empty_keys",
+    "ddl_alter",
+    "ddl_types",
+    "details",
+    "errors_invalid",
+    "floor",
+    "indexes",
+    "large_numbers",
+    "long_values",
+    "lwt_keys",
+    "lwt_statics",
+    "order_by",
+    "range_tombstones",
+    "sai_options",
+    "similarity",
+    "table_options",
+    "token",
+    "tuples_udts_vectors",
+    "types_literals",
+    "view_keys",
+)
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
 def test_answers_as_cassandra_does(path: Path, ouro_node: tuple[str, int]) -> None:
     expected = script.recorded(path.with_suffix(".out"))
@@ -37,6 +61,7 @@ def test_answers_as_cassandra_does(path: Path, ouro_node: tuple[str, int]) -> No
     assert not same, f"the script says that these differ, and they don't: {same}"
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
 def test_script_was_recorded_whole(path: Path) -> None:
     """A recording with a driver's failure in it would make that failure the expectation."""

@@ -43,6 +43,7 @@ CASES = [
 ]
 
 
+@pytest.mark.smoke("lists-QUORUM")
 @pytest.mark.parametrize(("path", "level"), CASES)
 def test_answers_as_cassandra_does(
     path: Path, level: int, ring: Ring, monkeypatch: pytest.MonkeyPatch

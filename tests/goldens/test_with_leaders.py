@@ -47,6 +47,7 @@ def answers(ring: Ring, name: str, statements: list[Statement]) -> list[str]:
         runner.close()
 
 
+@pytest.mark.smoke("counters")
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
 def test_answers_as_on_the_ring(path: Path, ring: Ring, monkeypatch: pytest.MonkeyPatch) -> None:
     name = script.keyspace_of(path)

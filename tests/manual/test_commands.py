@@ -45,6 +45,7 @@ def reader(tmp_path: Path) -> Iterator[Reader]:
         yield Reader(terminal)
 
 
+@pytest.mark.smoke
 def test_the_readme(tmp_path: Path) -> None:
     """Each command and node is a new interpreter."""
     with closing(Terminal(tmp_path)) as terminal:

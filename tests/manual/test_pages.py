@@ -132,6 +132,7 @@ def parse(command: Any, words: list[str], outer: Any = None) -> None:
         parser().parse_args(context.params["serve_options"] or ())
 
 
+@pytest.mark.smoke
 def test_commands_are_found_in_every_kind_of_block() -> None:
     assert [(one.line, one.language, one.text, one.printed) for one in commands("", A_PAGE)] == [
         (3, "shell", "ouro up        # three", ""),
@@ -142,12 +143,14 @@ def test_commands_are_found_in_every_kind_of_block() -> None:
     ]
 
 
+@pytest.mark.smoke
 def test_a_transcript_may_differ_in_numbers_alone() -> None:
     printed = "shop.orders   68 B   1   just now\nall is\nwell\n"
     assert lines_missing("shop.orders 5.6 MiB ~40,000 5 h ago\nall is well", printed) == []
     assert lines_missing("shop.orders 5.6 MiB\nshop.queue 1 B", printed) == ["shop.queue 1 B"]
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize(
     "text", ["useradd ourodb", "ouro status | ssh db1", "cp secret /etc/secret", "A=1 make", "now=$(hwclock)"]
 )
@@ -155,6 +158,7 @@ def test_what_reaches_beyond_the_folder_is_not_typed(text: str) -> None:
     assert not can_be_typed(Command("", 1, "shell", text))
 
 
+@pytest.mark.smoke
 def test_each_command_is_typed_or_has_a_reason() -> None:
     found = [command for page in pages() for command in (*commands(page), *rows(page))]
     assert {command.language for command in found} <= {"shell", "cql", "postgresql", "python", *ONLY_SHOWN}
@@ -162,12 +166,14 @@ def test_each_command_is_typed_or_has_a_reason() -> None:
     assert not left, "add them to tests/manual/expected.py, as NotTyped, or their programs to PROGRAMS"
 
 
+@pytest.mark.smoke
 def test_each_entry_is_about_one_command() -> None:
     meant = {(page, key): meant_by(page, key) for page, entries in EXPECTED.items() for key in entries}
     assert {entry: list(map(str, found)) for entry, found in meant.items() if len(found) != 1} == {}
     assert len({found[0] for found in meant.values()}) == len(meant), "two entries are about the same command"
 
 
+@pytest.mark.smoke
 def test_what_stands_in_for_a_command_is_there() -> None:
     for entries in EXPECTED.values():
         for entry in entries.values():
@@ -187,6 +193,7 @@ def refusal(words: list[str]) -> str:
     return ""
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize(
     "line",
     ["state", "status --all", "metadata forget", "serve --core 2", "up -- --durable", "ring --help --json=1"],
@@ -195,12 +202,14 @@ def test_a_wrong_command_line_would_be_seen(line: str) -> None:
     assert refusal(line.split())
 
 
+@pytest.mark.smoke
 def test_ouro_takes_every_command_line() -> None:
     found = list(runs("ouro"))
     assert found
     assert [f"{command}: {why}" for command, words in found if (why := refusal(words))] == []
 
 
+@pytest.mark.smoke
 def test_the_simulator_takes_every_command_line() -> None:
     found = list(runs("python", "-m", "ourodb.sim"))
     assert found
@@ -208,6 +217,7 @@ def test_the_simulator_takes_every_command_line() -> None:
         parser_of_simulator().parse_args(words)
 
 
+@pytest.mark.smoke
 def test_options_that_are_named_alone_are_there() -> None:
     def options_of(command: Any) -> Iterator[str]:
         for parameter in command.params:
@@ -229,6 +239,7 @@ def test_options_that_are_named_alone_are_there() -> None:
     assert not unknown
 
 
+@pytest.mark.smoke
 def test_targets_extras_and_files_are_there() -> None:
     targets = re.findall(r"^([\w-]+):", text_of("Makefile"), re.MULTILINE)
     with_own_makefile = {one.page for page in pages() for one in commands(page) if one.file == "Makefile"}
@@ -246,6 +257,7 @@ def files(language: str) -> list[Command]:
     return [command for page in pages() for command in commands(page) if command.language == language]
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("file", files("toml"), ids=str)
 def test_a_node_takes_the_configuration(file: Command, tmp_path: Path) -> None:
     (tmp_path / "ourodb.toml").write_text(file.text, encoding="utf-8")
@@ -254,6 +266,7 @@ def test_a_node_takes_the_configuration(file: Command, tmp_path: Path) -> None:
         assert getattr(settings, key.replace("-", "_")) == value
 
 
+@pytest.mark.smoke
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool isn't installed")
 @pytest.mark.parametrize("file", files("yaml"), ids=str)
 def test_prometheus_takes_the_configuration(file: Command, tmp_path: Path) -> None:
@@ -268,6 +281,7 @@ def test_prometheus_takes_the_configuration(file: Command, tmp_path: Path) -> No
     assert checked.returncode == 0, checked.stdout + checked.stderr
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("page", ALL_PAGES)
 def test_links_lead_somewhere(page: str) -> None:
     broken = []
@@ -284,15 +298,18 @@ def anchors(page: str) -> list[str]:
     return [re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings]
 
 
+@pytest.mark.smoke
 def test_the_table_of_nodetool_has_every_name_that_ouro_answers() -> None:
     named = {one.text for one in quoted("docs/cql/cassandra.md")}
     assert set(INSTEAD) - named == {"restart"}, "restart is the one name that nodetool lacks, too"
 
 
+@pytest.mark.smoke
 def test_the_contents_list_every_page() -> None:
     assert set(pages()) - set(listed_pages()) == {README, CONTENTS}
 
 
+@pytest.mark.smoke
 def test_the_page_of_commands_is_current() -> None:
     page = text_of(commands_page.PAGE)
     assert page == commands_page.text(), "run python -m tests.manual.commands_page"

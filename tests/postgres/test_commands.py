@@ -108,6 +108,7 @@ def test_a_node_that_shares_its_user_warns_and_closes_its_folder(tmp_path: Path)
     assert tmp_path.stat().st_mode & 0o777 == 0o750
 
 
+@pytest.mark.gate
 def test_passwords_and_tls() -> None:
     with postgres_ring(login=True, tls=True) as ring:
         (node,), url = ring.nodes, ring.postgres_url()

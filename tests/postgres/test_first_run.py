@@ -63,3 +63,14 @@ def test_a_server_writes_rolls_back_builds_an_index_restarts_and_reads(installed
         assert ring.psql("SET enable_seqscan = off", search) == "2"
         with pytest.raises(RingError, match=r"duplicate key.*by_name"):
             ring.psql("INSERT INTO lamps (name) VALUES ('steel')")
+
+
+@pytest.mark.smoke
+def test_three_nodes_serve_one_database(installed: None) -> None:
+    with cluster(nodes=3, postgres=True) as ring:
+        urls = [ring.postgres_url(node=node) for node in range(3)]
+        ring.psql("CREATE TABLE lamps (id serial PRIMARY KEY, node int)", url=urls[0])
+        for node, url in enumerate(urls):
+            ring.psql(f"INSERT INTO lamps (node) VALUES ({node})", url=url)
+        for url in urls:
+            assert ring.psql("SELECT node FROM lamps ORDER BY id", url=url) == "0\n1\n2"

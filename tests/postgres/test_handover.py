@@ -131,6 +131,7 @@ def test_a_commit_without_an_outcome_says_why_its_server_has_ended(
     )
 
 
+@pytest.mark.gate
 def test_a_terminated_commit_lets_its_client_go_and_keeps_its_locks(
     postgres_node: Ring, url, connect, psql
 ) -> None:

@@ -136,6 +136,7 @@ def test_metrics_count_statements_outcomes_and_waits(postgres_node, url, connect
     assert (metrics(node) - before)["waits_total transaction"] == 2
 
 
+@pytest.mark.gate
 def test_a_commit_that_fails_after_its_statement_counts_as_its_error(
     postgres_node, postgres_programs, url, connect
 ) -> None:

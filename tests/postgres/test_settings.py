@@ -84,6 +84,7 @@ def code_of(connection, statement: str) -> str:
     return caught.value.pgcode
 
 
+@pytest.mark.gate("url")
 def test_alter_system_answers_as_postgresql(either_url, connect):
     def shown():
         cursor.execute("SHOW work_mem")

@@ -51,6 +51,7 @@ def metrics_of(node: RingNode) -> list[str]:
         return answer.read().decode().splitlines()
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("victim", "number"),
     [

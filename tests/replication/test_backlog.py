@@ -124,6 +124,7 @@ def test_a_long_fat_link_takes_a_sudden_load(kind: str) -> None:
     assert set(ring.outcomes(writes)) == {"ok"}
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("kind", KINDS)
 def test_shedding_ends_when_the_link_widens(kind: str) -> None:
     ring = Flooded(KINDS[kind], 40, RATE)

@@ -80,6 +80,7 @@ class Numbers:
         self.sent += 1
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("paths", [CUT, CUT[:1], CUT[1:]])
 def test_every_node_serves_and_names_the_link(paths: list[tuple[int, int]]) -> None:
     ring = with_leaders()

@@ -63,6 +63,7 @@ def test_one_partition_crosses_a_wide_link_in_few_round_trips(kind: str) -> None
     assert trips < 30
 
 
+@pytest.mark.smoke
 @both_kinds
 def test_empty_tables_take_few_round_trips(kind: str) -> None:
     ring = Distant(kind, is_on_both=False, tables=10)

@@ -165,6 +165,7 @@ def test_prepared_with_markers_of_the_types_where_they_stand(shop: Any) -> None:
     assert len(list(shop.execute(prepared, values))) == 5
 
 
+@pytest.mark.smoke("eventual")
 @BOTH_KINDS
 def test_pages_may_come_from_any_node(shop: Any) -> None:
     text = "SELECT a.id, b.who, b.at FROM people a CROSS JOIN orders b ORDER BY 1, 2, 3"

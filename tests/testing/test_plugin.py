@@ -86,6 +86,7 @@ def test_the_test_in_the_manual_is_short() -> None:
     assert len(text.splitlines()) <= 10
 
 
+@pytest.mark.smoke
 def test_each_test_has_a_keyspace_of_its_own_and_a_whole_ring(tmp_path: Path) -> None:
     (tmp_path / "test_two.py").write_text(SUITE)
     assert "3 passed" in run_pytest(tmp_path, "--ouro-nodes=2")

@@ -19,7 +19,7 @@ from benchmarks.postgres.simulated.server import Backend, Server
 from ourodb.base import limits
 from ourodb.base.ports import Link, NodeId
 from ourodb.cluster.gossip.features import NEWEST
-from ourodb.cluster.metadata.commands import ChooseServers, LeadRange, PlaceRanges, SplitRange
+from ourodb.cluster.metadata.commands import LeadRange, PlaceRanges, SplitRange
 from ourodb.cluster.metadata.ranges import ORACLE_KEYS_END
 from ourodb.cluster.metadata.shards import border_of, key_at
 from ourodb.cluster.topology.placement import NOBODY
@@ -150,7 +150,6 @@ class Cluster:
 
     def _take_seats(self) -> None:
         self._until(lambda: len(self._nodes[0].view.voters) >= ZONES)
-        self._submit([ChooseServers(True)])
         firsts = range(0, self._size, self._cores)
         for processes in (firsts, [each for each in range(self._size) if each not in firsts]):
             for process in processes:

@@ -51,18 +51,21 @@ def split(*parts: str) -> list[tuple[int, str]]:
     return [(statement.line, statement.text) for statement in [*found, *splitter.feed("", is_last=True)]]
 
 
+@pytest.mark.smoke
 @given(st.lists(st.integers(0, len(TEXT)), max_size=6))
 def test_statements_are_the_same_in_whatever_parts_they_come(cuts: list[int]) -> None:
     bounds = [0, *sorted(cuts), len(TEXT)]
     assert split(*[TEXT[start:end] for start, end in pairwise(bounds)]) == STATEMENTS
 
 
+@pytest.mark.smoke
 def test_lines_that_end_as_on_windows() -> None:
     assert split(TEXT.replace("\n", "\r\n")) == [
         (line, text.replace("\n", "\r\n")) for line, text in STATEMENTS
     ]
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize(
     ("text", "whole"),
     [

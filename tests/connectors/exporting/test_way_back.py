@@ -34,6 +34,7 @@ def contents(keyspace, name, table):
     return [shape, *(cell for row in keyspace.cql(f"SELECT * FROM {name}.{table}") for cell in row)]
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("name", ["usual.parquet", "extreme.parquet", "extreme.jsonl", "extreme.csv"])
 def test_every_type_returns_with_its_bytes(every_type, name):
     table, other = Path(name).stem, new_name()

@@ -75,6 +75,7 @@ def receiver(*statuses: int, tls: ssl.SSLContext | None = None) -> Iterator[tupl
             server.shutdown()
 
 
+@pytest.mark.smoke
 def test_a_second_run_goes_on_where_the_first_ended(node: NodeProcess, tmp_path: Path, capfd: Any) -> None:
     keyspace = new_keyspace(node, ORDERS, FIRST)
     arguments = (f"{keyspace.upper()}.Orders", "--position", tmp_path / "p")

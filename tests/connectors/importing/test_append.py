@@ -53,6 +53,7 @@ def shop(request, node, tmp_path, monkeypatch, capsys):
     return made
 
 
+@pytest.mark.smoke
 @both_kinds
 def test_the_table_decides_and_only_a_mend_replaces_its_rows(shop):
     shop.cql("CREATE TABLE ks.t (id int PRIMARY KEY, code text, day text, more text)")

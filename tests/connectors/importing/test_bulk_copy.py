@@ -19,6 +19,7 @@ from ourodb.connectors.problems import ImportProblem
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.smoke
 def test_an_interrupted_copy_goes_on_and_rejects_each_row_once(node, tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(limits, "IMPORT_PART_ROWS", 50)
     shop = Shop(tmp_path, [node], 200, "eventual")
@@ -49,6 +50,7 @@ def test_an_interrupted_copy_goes_on_and_rejects_each_row_once(node, tmp_path, m
     assert not (tmp_path / "shop.import" / "rejected.jsonl").exists()
 
 
+@pytest.mark.smoke
 def test_a_finished_table_is_only_compared_until_the_operator_asks_to_mend(node, tmp_path):
     shop = Shop(tmp_path, [node], 30)
     assert shop.run().is_whole
@@ -72,6 +74,7 @@ def test_a_finished_table_is_only_compared_until_the_operator_asks_to_mend(node,
     assert shop.cluster_rows() == shop.source_rows()
 
 
+@pytest.mark.smoke
 def test_rows_that_an_application_has_deleted_stay_deleted(node, tmp_path):
     shop = Shop(tmp_path, [node], 2)
     shop.run()
@@ -100,6 +103,7 @@ def test_changes_that_wait_survive_a_plan_with_another_key(node, tmp_path):
     assert shop.cluster_rows() == shop.source_rows()
 
 
+@pytest.mark.smoke
 def test_tables_of_others_are_named_and_left_alone(node, tmp_path):
     shop = Shop(tmp_path, [node], 5, "eventual")
     shop.cql(keyspace_cql(shop.plan.keyspace, 1))
@@ -126,6 +130,7 @@ def test_tables_of_others_are_named_and_left_alone(node, tmp_path):
     assert shop.cql("SELECT JSON stock FROM ks.items WHERE id = 1") == [{"stock": "1"}]
 
 
+@pytest.mark.smoke
 def test_of_rows_with_one_key_the_first_stays_and_the_others_are_reported(node, tmp_path):
     (tmp_path / "a.csv").write_text("k,c,a,b\n1,1.0,x,\n2,1.0,y,y\n1,1.00,,z\n2,1.0,y,y\n")
     columns = tuple(
@@ -143,6 +148,7 @@ def test_of_rows_with_one_key_the_first_stays_and_the_others_are_reported(node, 
     assert files.run("mend").tables[0].is_equal, "a row that has its key in another scale is the same row"
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("consistency", ["global", "eventual"])
 def test_the_last_write_of_a_key_wins_whatever_is_in_flight(node, tmp_path, consistency):
     shop = Shop(tmp_path, [node], 1, consistency)
@@ -168,6 +174,7 @@ def test_the_last_write_of_a_key_wins_whatever_is_in_flight(node, tmp_path, cons
     cluster.close()
 
 
+@pytest.mark.smoke
 def test_one_run_at_a_time(tmp_path):
     first = State(tmp_path / "shop.toml")
     with pytest.raises(ImportProblem, match="is importing"):
@@ -177,6 +184,7 @@ def test_one_run_at_a_time(tmp_path):
     second.close()
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("consistency", ["global", "eventual"])
 @pytest.mark.parametrize(("backlog", "size"), [(30, 2**20), (1_000, 2**20), (1_000, 2_000)])
 def test_the_backlog_keeps_the_order_of_a_keys_writes(

@@ -72,6 +72,7 @@ COLUMNS = [
 ]
 
 
+@pytest.mark.smoke
 def test_types_follow_the_values_and_the_log_gives_the_same(database: Callable[[str], Database]) -> None:
     declared, first, second, types, values = zip(*COLUMNS, strict=True)
     columns = ", ".join(f"c{n} {one}" for n, one in enumerate(declared))

@@ -68,6 +68,7 @@ class Door:
             done(function(*arguments))
 
 
+@pytest.mark.smoke
 def test_all_connections_of_a_client_are_let_in_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     door = Door(monkeypatch)
     for _ in range(10 * HASHING_MAX):
@@ -79,6 +80,7 @@ def test_all_connections_of_a_client_are_let_in_at_once(monkeypatch: pytest.Monk
     assert door.told[-1] == "ann"
 
 
+@pytest.mark.smoke
 def test_one_address_has_only_so_many_passwords_looked_at(monkeypatch: pytest.MonkeyPatch) -> None:
     door = Door(monkeypatch)
     for number in range(HASHING_MAX + 3):
@@ -95,6 +97,7 @@ def test_one_address_has_only_so_many_passwords_looked_at(monkeypatch: pytest.Mo
     assert len(door.hashed) == HASHING_MAX + 1
 
 
+@pytest.mark.smoke
 def test_a_stored_hash_of_too_high_a_cost_is_never_computed(monkeypatch: pytest.MonkeyPatch) -> None:
     door = Door(monkeypatch)
     door.log_in("any", name="cost15")
@@ -106,6 +109,7 @@ def test_a_stored_hash_of_too_high_a_cost_is_never_computed(monkeypatch: pytest.
     assert "ALTER ROLE" in str(refusal)
 
 
+@pytest.mark.smoke
 def test_a_login_waits_for_one_costly_hash_at_most(monkeypatch: pytest.MonkeyPatch) -> None:
     door = Door(monkeypatch)
     door.log_in(hash_of_cost(14), name="cost14")
@@ -121,6 +125,7 @@ def test_a_login_waits_for_one_costly_hash_at_most(monkeypatch: pytest.MonkeyPat
     assert len(door.told) == WAITING_MAX + 2
 
 
+@pytest.mark.smoke
 def test_a_login_waits_for_one_new_password_at_most(monkeypatch: pytest.MonkeyPatch) -> None:
     door = Door(monkeypatch)
     monkeypatch.setattr(passwords, "hashed", lambda password, salt: password)

@@ -22,6 +22,7 @@ pytestmark = pytest.mark.slow
 HERE = Path(__file__).resolve().parent
 
 
+@pytest.mark.smoke("rights")
 @pytest.mark.parametrize("name", ["roles", "rights", "rights_of_dependents", "rights_to_functions"])
 def test_answers_as_cassandra_does(name: str, asking: NodeProcess) -> None:
     path = HERE / f"{name}.cql"

@@ -121,6 +121,7 @@ def check_and_go_on(ring, clients, acknowledged) -> dict:
     return found
 
 
+@pytest.mark.gate("0.6.0-all-serve")
 @pytest.mark.parametrize("case", CASES)
 def test_a_killed_cluster_starts_whole(case, tmp_path):
     has_postgres, has_backups = case.is_from(released.RELEASE_4), case.is_from(released.RELEASE_3)

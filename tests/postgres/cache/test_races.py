@@ -65,6 +65,7 @@ def read(connection: Any, chance: random.Random, ids: int) -> None:
         run(connection, "COMMIT")
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("ids", [pytest.param(10, id="fits"), pytest.param(70, id="evicts")])
 def test_sums_hold_and_snapshots_equal_the_store(tiny_url, connect, ids: int) -> None:
     connection = connect(tiny_url)

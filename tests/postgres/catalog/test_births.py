@@ -19,6 +19,7 @@ def assert_sound(session, path="top.left"):
     assert outcome(session, f"INSERT INTO paths VALUES (0, '{path}')") == "23505"
 
 
+@pytest.mark.gate
 def test_each_space_has_its_birth_as_long_as_it_lives(postgres_node, url, connect):
     one = connect(url)
     run(one, "CREATE TABLE t (id int, word varchar(9), tags int[]); INSERT INTO t VALUES (1)")
@@ -44,6 +45,7 @@ def test_each_space_has_its_birth_as_long_as_it_lives(postgres_node, url, connec
         assert not any(store.scan(prefix, prefix + b"\xff" * 5))
 
 
+@pytest.mark.gate
 def test_forms_outlast_an_update_a_large_copy_and_the_server(tiny_node, tiny_url, connect):
     one = connect(tiny_url)
     run(one, f"CREATE EXTENSION ltree VERSION '1.2'; {PATHS}; ALTER EXTENSION ltree UPDATE")
@@ -84,6 +86,7 @@ def test_an_index_without_its_hash_function_asks_for_reindex(url, connect, chang
     assert_sound(one, "a=>b")
 
 
+@pytest.mark.gate
 def test_an_unknown_birth_is_refused_by_name(postgres_node, url, connect):
     one = connect(url)
     run(

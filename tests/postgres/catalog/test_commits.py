@@ -8,6 +8,7 @@ from tests.postgres.catalog.servers import rows, value
 from ourodb.testing.process import until
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("search", ["", "WHERE id = 1", "WHERE id = 1 FOR UPDATE"])
 def test_a_reader_of_the_rows_has_the_new_table(search, url, connect):
     writer, reader = connect(url), connect(url)

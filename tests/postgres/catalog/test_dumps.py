@@ -64,6 +64,7 @@ def test_a_whole_cluster_moves_by_dump_and_by_backup(postgres_programs, tmp_path
         assert dump(pg_dumpall, new.postgres_url()) == original
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("level", ["READ COMMITTED", "REPEATABLE READ"])
 def test_the_workers_of_a_dump_share_a_moment(level, url, connect):
     leader, worker = connect(url), connect(url)

@@ -63,6 +63,7 @@ def test_types_and_index_methods(extension, postgres_node, url, plain_url, conne
     compare("CREATE TEMP TABLE t (LIKE t INCLUDING ALL); INSERT INTO t TABLE public.t")
 
 
+@pytest.mark.gate("url")
 def test_triggers_samples_and_foreign_tables(either_url, connect):
     session = connect(either_url)
     for name in "lo", "moddatetime", "tsm_system_rows", "tsm_system_time", "postgres_fdw":
@@ -88,6 +89,7 @@ def test_triggers_samples_and_foreign_tables(either_url, connect):
     assert rows(session, "TABLE pg_largeobject_metadata") == []
 
 
+@pytest.mark.gate
 def test_readers_of_pages_report_no_damage(url, connect):
     session = connect(url)
     for name in "amcheck", "pageinspect", "pgstattuple", "pg_prewarm", "pg_visibility":

@@ -34,6 +34,7 @@ def played(programs, url):
     return done.stdout.decode().splitlines()
 
 
+@pytest.mark.gate
 def test_functions_queries_and_rights_answer_as_in_postgresql(postgres_programs, url, plain_url):
     differences = unified_diff(
         played(postgres_programs, plain_url), played(postgres_programs, url), lineterm=""
@@ -57,6 +58,7 @@ def test_a_statement_sees_the_objects_of_exactly_the_commits_whose_rows_it_sees(
     assert answer.result() == [("", 0, "", True)]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("level", ["READ COMMITTED", "REPEATABLE READ"])
 def test_objects_agree_with_rows_beside_writers(level, url, connect):
     reader = connect(url)
@@ -69,6 +71,7 @@ def test_objects_agree_with_rows_beside_writers(level, url, connect):
     assert [writer.exception() for writer in writers] == [None, None]
 
 
+@pytest.mark.gate
 def test_objects_outlive_the_server(postgres_node, url, connect):
     session = connect(url)
     session.autocommit = False
@@ -88,6 +91,7 @@ def test_objects_outlive_the_server(postgres_node, url, connect):
     assert value(session, "SELECT lo_create(0)") > file.oid
 
 
+@pytest.mark.gate("url")
 def test_writers_of_other_objects_and_pages_pass_each_other(either_url, connect):
     first, second = connect(either_url), connect(either_url)
     rows(first, "SELECT lo_from_bytea(1, repeat('a', 4096)::bytea)")
@@ -97,6 +101,7 @@ def test_writers_of_other_objects_and_pages_pass_each_other(either_url, connect)
     assert bytes(value(second, "SELECT lo_get(1, 2046, 4)")) == b"abca"
 
 
+@pytest.mark.gate
 def test_a_writer_that_has_waited_works_on_the_newest_object(url, connect):
     first, second = connect(url), connect(url)
     rows(first, "SELECT lo_from_bytea(1, 'aaa'); COMMIT; BEGIN; SELECT lo_put(1, 0, 'b')")
@@ -111,6 +116,7 @@ def test_a_writer_that_has_waited_works_on_the_newest_object(url, connect):
     assert rows(first, "SELECT length(lo_get(1)), obj_description(1, 'pg_largeobject')") == [(0, None)]
 
 
+@pytest.mark.gate("url")
 def test_a_query_that_has_waited_for_a_row_of_the_catalog_tests_it_again(either_url, connect):
     first, second = connect(either_url), connect(either_url)
     append = "UPDATE pg_largeobject SET data = data || '{}' WHERE loid = 1 RETURNING encode(data, 'escape')"
@@ -120,6 +126,7 @@ def test_a_query_that_has_waited_for_a_row_of_the_catalog_tests_it_again(either_
     assert answer.result() == [("abc",)]
 
 
+@pytest.mark.gate("url")
 def test_a_repeatable_read_writes_under_the_newest_rights_and_reads_its_snapshot(either_url, connect):
     admin, user = connect(either_url), connect(either_url)
     rows(admin, "SELECT lo_from_bytea(1, 'old'); GRANT ALL ON LARGE OBJECT 1 TO pg_monitor")

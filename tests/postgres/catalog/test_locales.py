@@ -11,7 +11,6 @@ from tests.backup.commands import answer, home, ouro_here
 from tests.harness.postgres import Postgres
 from tests.postgres.catalog.servers import dump, new_seat, rows, run, value
 from tests.postgres.rings import postgres_ring
-from tests.postgres.stored.released import released_cluster, upgrade
 
 DATABASES = {
     "usual": "",
@@ -115,6 +114,7 @@ def test_an_unknown_locale_is_refused_with_advice(locale, postgres_node, connect
         rows(connect(postgres_node.postgres_url()), f"CREATE DATABASE d LOCALE '{locale}'")
 
 
+@pytest.mark.gate
 def test_collations_and_settings_bring_their_locales(postgres_node, url, connect):
     session = connect(url)
     rows(session, 'CREATE TABLE t (v text COLLATE pg_catalog."sv_SE")')
@@ -129,28 +129,3 @@ def test_collations_and_settings_bring_their_locales(postgres_node, url, connect
     for name in "en_US", "en_US.utf8", "en_US.UTF-8":
         assert value(session, f'{SMALL_FIRST} COLLATE "{name}"')
     assert session.notices == []
-
-
-def test_what_an_older_server_would_misread_waits_for_the_upgrade(postgres_programs, connect):
-    waiting = [
-        "CREATE DATABASE a LOCALE 'en_US.UTF-8'",
-        "CREATE DATABASE b TEMPLATE template0 LOCALE 'C' LOCALE_PROVIDER icu ICU_LOCALE 'de'",
-        "CREATE DATABASE c TEMPLATE template0 LOCALE_PROVIDER libc",
-        'CREATE INDEX ON t (lower(v COLLATE "en-x-icu"))',
-        "CREATE INDEX ON t USING bloom (v)",
-        "CREATE EXTENSION seg",
-        "ALTER SYSTEM SET work_mem = 99",
-    ]
-    with released_cluster(1) as ring:
-        assert ring.nodes[0].stop() == 0
-        upgrade(ring, "--upgrade=hold")
-        assert "keepalives" not in ring.nodes[0].status()["postgres"]["url"]
-        session = connect(ring.postgres_url())
-        rows(session, "CREATE EXTENSION bloom; CREATE TABLE t (v text)")
-        rows(session, "CREATE DATABASE d TEMPLATE template0 LOCALE_PROVIDER libc LOCALE 'C'")
-        for statement in waiting:
-            with pytest.raises(psycopg2.errors.FeatureNotSupported, match="upgrade is not finished"):
-                rows(session, statement)
-        answer(ouro_here("upgrade", "--finish", *home(ring), "--json"))
-        for statement in waiting:
-            rows(session, statement)

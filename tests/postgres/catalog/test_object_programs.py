@@ -130,6 +130,7 @@ def definitions(functions, path):
     )
 
 
+@pytest.mark.gate
 def test_an_extension_writes_objects_in_c(url, plain_url, connect, build):
     sessions = connect(url), connect(plain_url)
     functions = definitions(FUNCTIONS, build("object_writers"))
@@ -161,6 +162,7 @@ def test_an_extension_writes_the_catalogs_in_c(url, plain_url, connect, build):
     assert run(sessions[0], CONTENTS) == run(sessions[1], CONTENTS)
 
 
+@pytest.mark.gate("ours")
 def test_a_library_without_sql_functions_writes_objects(anywhere, build):
     run(anywhere.a, f"LOAD '{build('object_hooks')}'")
     run(anywhere.a, "SELECT lo_create(10), lo_create(11), lo_unlink(10)")
@@ -191,6 +193,7 @@ def test_pieces_by_ctid_return_each_row_once(either_url, connect, plans):
         assert sorted(run(sessions[0], joined)) == whole
 
 
+@pytest.mark.gate("url-near", "url-far")
 @pytest.mark.parametrize(
     ("objects", "session_count"), [(SPREAD, 2), (f"{SPREAD}; {FAR}", 1)], ids=["near", "far"]
 )
@@ -208,6 +211,7 @@ def test_a_client_resumes_behind_a_saved_ctid(either_url, connect, objects, sess
     assert run(sessions[0], f"DELETE FROM pg_largeobject WHERE ctid <= {tenth}") == 10
 
 
+@pytest.mark.gate
 def test_ranges_that_would_miss_or_destroy_rows_are_refused(url, connect):
     session, other = connect(url), connect(url)
     run(session, f"{SPREAD}; {FAR}")
@@ -224,12 +228,14 @@ def test_ranges_that_would_miss_or_destroy_rows_are_refused(url, connect):
     assert "One-Time Filter" in str(plan)
 
 
+@pytest.mark.gate
 def test_a_tool_that_locks_buffers_survives_the_catalogs(url, connect):
     session = connect(url)
     run(session, "SELECT lo_from_bytea(1, 'x'); CREATE EXTENSION pgrowlocks")
     assert run(session, "SELECT * FROM pgrowlocks('pg_largeobject')") == []
 
 
+@pytest.mark.gate("url")
 def test_an_event_trigger_sees_the_objects_that_drop_owned_takes(either_url, connect):
     session = connect(either_url)
     run(
@@ -251,6 +257,7 @@ def test_an_event_trigger_sees_the_objects_that_drop_owned_takes(either_url, con
     assert run(session, "TABLE dropped ORDER BY 1") == [("large object", "1", True), ("schema", "own", True)]
 
 
+@pytest.mark.gate
 def test_pg_shdepend_has_the_roles_of_objects_in_all_databases(
     postgres_node, plain_postgres, url, plain_url, connect
 ):

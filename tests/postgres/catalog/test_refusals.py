@@ -70,6 +70,7 @@ def test_login_is_refused(options, words, postgres_node):
         psycopg2.connect(postgres_node.postgres_url(), **options)
 
 
+@pytest.mark.gate
 def test_common_extensions_work_on_the_next_server(postgres_node, url, connect):
     session = connect(url)
     for name, (stored, _) in EXTENSIONS.items():
@@ -83,6 +84,7 @@ def test_common_extensions_work_on_the_next_server(postgres_node, url, connect):
         assert value(session, f'SELECT {condition} FROM "of {name}"'), name
 
 
+@pytest.mark.gate
 def test_only_temporary_tables_are_local(url, connect):
     session = connect(url)
     for statement in (
@@ -103,6 +105,7 @@ def test_only_temporary_tables_are_local(url, connect):
     assert rows(session, methods) == [("local_heap",)] * 4 + [("heap",)] * 4
 
 
+@pytest.mark.gate
 def test_concurrently_works_on_a_materialized_view(url, connect):
     session = connect(url)
     rows(
@@ -122,12 +125,14 @@ def test_concurrently_works_on_a_materialized_view(url, connect):
         rows(session, "BEGIN; CREATE INDEX CONCURRENTLY ON t (a)")
 
 
+@pytest.mark.gate
 def test_a_publication_gets_no_warning(url, connect):
     session = connect(url)
     rows(session, "CREATE PUBLICATION p FOR ALL TABLES")
     assert session.notices == []
 
 
+@pytest.mark.gate
 def test_advisory_locks_and_notifications_reach_other_sessions(url, connect):
     listener, writer = connect(url), connect(url)
     rows(listener, "CREATE TABLE t (a int); LISTEN news; SELECT pg_advisory_lock(1)")

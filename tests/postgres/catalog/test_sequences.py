@@ -60,6 +60,7 @@ def test_each_way_to_a_number_outlasts_the_server(postgres_node, url, connect):
         assert lowest <= value(session, f"INSERT INTO {name} DEFAULT VALUES RETURNING id") <= highest, name
 
 
+@pytest.mark.gate
 def test_readers_see_the_last_number_and_not_the_reserved_ones(url, connect):
     session = connect(url)
     rows(session, "CREATE SEQUENCE s MAXVALUE 3 CYCLE")
@@ -68,6 +69,7 @@ def test_readers_see_the_last_number_and_not_the_reserved_ones(url, connect):
     assert seen == [(2, 2, 2, 2)]
 
 
+@pytest.mark.gate
 def test_nextval_needs_rights_and_an_identity_column_does_not(url, connect):
     session = connect(url)
     rows(session, f"CREATE TABLE t (id {IDENTITY}); GRANT ALL ON t TO pg_monitor; SET ROLE pg_monitor")

@@ -37,6 +37,7 @@ def test_a_copy_outlasts_its_template_and_its_server(postgres_programs, postgres
     postgres_node.psql("DROP DATABASE second WITH (FORCE)")
 
 
+@pytest.mark.gate
 def test_a_copy_that_fails_after_its_loads_leaves_no_database(postgres_node, url, connect):
     session, blocker = connect(url), connect(postgres_node.postgres_url())
     rows(session, "CREATE TABLE t AS SELECT n, repeat('x', 900) FROM generate_series(1, 1500) n")

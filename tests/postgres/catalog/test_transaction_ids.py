@@ -58,6 +58,7 @@ def test_an_error_after_the_commit_in_the_store_says_so(url, connect, postgres_p
     assert rows(other, "SELECT pg_xact_status(writer) FROM t") == [("committed",)]
 
 
+@pytest.mark.gate("url")
 def test_no_table_seems_near_a_wraparound(either_url, connect):
     one = connect(either_url)
     ages = """CREATE TABLE t AS SELECT 'text' AS body; CREATE MATERIALIZED VIEW m AS TABLE t;

@@ -37,6 +37,7 @@ def planted(planted_node, plain_postgres):
     return Judge(planted_node.postgres_url(), plain_postgres.url(plain_postgres.new_database()))
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(("server", "seeds"), sampled(SEEDS, usual=SEEDS[:1]))
 def test_seeds_give_postgresqls_outcomes(request, plain_url, server, seeds):
     judge, waits = Judge(request.getfixturevalue(server), plain_url), 0
@@ -66,6 +67,7 @@ def test_long_values_give_postgresqls_outcomes(servers, plain_url, seeds):
             assert not difference, f"seed {seed}: {difference}"
 
 
+@pytest.mark.gate("migration_of-seeds0", "script_of-seeds1")
 @pytest.mark.parametrize(("generate", "seeds"), [(migration_of, [0, 2, 3, 4, 5, 7]), (script_of, [109])])
 def test_sessions_on_different_servers_give_postgresqls_outcomes(servers, plain_url, generate, seeds):
     with balanced_url(servers.urls) as url:

@@ -4,6 +4,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 
+import pytest
 from tests.backup.commands import answer, home, ouro_here
 from tests.harness.ring import eventually
 from tests.postgres.catalog.servers import open_store
@@ -36,6 +37,7 @@ def end_of_log_us(target):
     return max(segment.at_us for segment in segments.listed(Target(target), timeline))
 
 
+@pytest.mark.gate
 def test_a_new_cluster_has_every_commit_up_to_the_end_of_the_log(postgres_programs, tmp_path):
     over, target = Event(), str(tmp_path / "backups")
     with (

@@ -113,6 +113,7 @@ def messages_of(session, script):
     return found
 
 
+@pytest.mark.gate("identities", "savepoints", "migrations")
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_messages_are_those_of_postgresql(name, url, plain_url, connect):
     expected = messages_of(connect(plain_url), SCRIPTS[name])
@@ -120,11 +121,13 @@ def test_messages_are_those_of_postgresql(name, url, plain_url, connect):
     assert messages_of(connect(url), SCRIPTS[name]) == expected
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("name", ["savepoints", "migrations", "filters", "truncation"])
 def test_so_they_are_in_pieces(name, tiny_url, plain_url, connect):
     assert messages_of(connect(tiny_url), SCRIPTS[name]) == messages_of(connect(plain_url), SCRIPTS[name])
 
 
+@pytest.mark.gate
 def test_so_they_are_of_a_spread_table_whose_rewrites_send_nothing(url, plain_url, connect):
     script = f"""
         {ALL}; CREATE TABLE t (id int PRIMARY KEY, n int, a text)

@@ -148,6 +148,7 @@ def wal2json_url(postgres):
     return postgres.url(postgres.new_database())
 
 
+@pytest.mark.gate("wal2json-wal2json_url")
 @pytest.mark.parametrize(("plugin", "judge"), [("test_decoding", "plain_url"), ("wal2json", "wal2json_url")])
 def test_the_output_is_that_of_the_real_plugin(plugin, judge, url, tiny_url, connect, request):
     expected = output_of(connect(request.getfixturevalue(judge)), plugin)
@@ -158,6 +159,7 @@ def test_the_output_is_that_of_the_real_plugin(plugin, judge, url, tiny_url, con
             assert one == other, options
 
 
+@pytest.mark.gate
 def test_what_the_judge_lacks_or_gets_wrong(url, connect):
     """Debian has wal2json 2.5. That lacks numbers as strings, and omits the primary key of another replica identity.
     Its JSON is invalid if a default or a type's name has quotes.
@@ -179,6 +181,7 @@ def test_what_the_judge_lacks_or_gets_wrong(url, connect):
     run(one, "SELECT pg_drop_replication_slot(current_database())")
 
 
+@pytest.mark.gate
 def test_a_writer_on_another_server_learns_of_the_new_slot(servers):
     """That writer has seen a slot of pgoutput, for which it captures nothing of the table."""
     run(

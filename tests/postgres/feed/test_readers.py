@@ -39,6 +39,7 @@ def pay(url, seed, stop):
                 run(session, f"{change}; INSERT INTO history VALUES ({amount})")
 
 
+@pytest.mark.gate("3")
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("kills", [3, pytest.param(18, marks=pytest.mark.soak)])
 def test_a_subscribers_sums_agree_at_every_read(all_serving, servers, postgres_programs, connect, kills):

@@ -40,6 +40,7 @@ def test_a_new_slot_waits_for_writers_that_left_changes_out(servers, name, serve
     assert inserted(changes(servers.c)) == [3]
 
 
+@pytest.mark.gate
 def test_any_server_goes_on_in_the_order_of_the_commits(servers, name):
     create_slot(servers.a)
     late = servers.on(0)
@@ -90,6 +91,7 @@ def test_idle_and_stalled_readers_hold_nobody_up(servers, name):
     assert [each[0] for each in changes(servers.b)] == ["B", "M", "C"]
 
 
+@pytest.mark.gate
 def test_a_change_of_constraints_describes_the_table_again(servers, name):
     create_slot(servers.a)
     for n, session in enumerate(servers.all):

@@ -20,6 +20,7 @@ def estimate(session, arguments: str = "'t', 'v'"):
     return sides, after - before
 
 
+@pytest.mark.gate
 def test_statistics_answer_for_each_large_partition(url, connect):
     conda.need_extension("postgis")
     one = connect(url)

@@ -100,6 +100,7 @@ def check_pages(twins, kind, value):
     return counts
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("twins", ["postgres_node"], indirect=True)
 def test_pages_by_every_type_read_no_more_at_ten_times_the_rows(twins):
     twins.agree(SETUP)
@@ -114,6 +115,7 @@ def test_pages_by_every_type_read_no_more_at_ten_times_the_rows(twins):
     assert not growing
 
 
+@pytest.mark.gate
 def test_every_other_type_warns(url, connect):
     one = connect(url)
     run(one, f"{SETUP}; CREATE TYPE pair AS (a int, b int)")
@@ -166,6 +168,7 @@ def test_odd_values_sort_and_bound_as_in_postgresql(twins, part):
         twins.agree("DROP TABLE keys, t")
 
 
+@pytest.mark.gate
 def test_labels_after_an_equality_are_sorted_only_for_a_plan_that_needs_them(twins):
     twins.agree(SETUP)
     twins.agree(

@@ -40,6 +40,7 @@ def book(during: str, room: int = 1) -> str:
     return f"INSERT INTO t VALUES ({room}, '{during}')"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("kind", OVERLAPPING)
 def test_overlapping_ranges_of_any_lengths_meet(url, connect, kind):
     one, other = connect(url), connect(url)
@@ -52,6 +53,7 @@ def test_overlapping_ranges_of_any_lengths_meet(url, connect, kind):
         run(one, "ROLLBACK")
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("kind", BOUNDS)
 def test_random_ranges_wait_if_they_overlap_and_unbounded_ones_only_then(url, connect, kind):
     one, other = connect(url), connect(url)
@@ -80,6 +82,7 @@ def test_random_ranges_wait_if_they_overlap_and_unbounded_ones_only_then(url, co
             run(session, "ROLLBACK")
 
 
+@pytest.mark.gate("ours")
 def test_writers_of_bounded_ranges_go_on_to_unbounded_ones(anywhere):
     one, other = anywhere.on(0), anywhere.on(1)
     run(one, TABLE.format("daterange", RULE))
@@ -93,6 +96,7 @@ def test_writers_of_bounded_ranges_go_on_to_unbounded_ones(anywhere):
     assert waiter.result() == "23P01"
 
 
+@pytest.mark.gate("ours-daterange", "ours-tstzrange", "ours-tsrange")
 @pytest.mark.parametrize("kind", SEPARATE)
 def test_separate_bookings_on_different_servers_do_not_wait(anywhere, kind):
     sessions = [anywhere.on(number) for number in range(3)]

@@ -132,6 +132,7 @@ class Filler(Formatter):
         return f"'{json.dumps({self.get_value('w'): self.random.choice([n, n / 1, [n]]) for n in numbers})}'"
 
 
+@pytest.mark.gate("postgres_node-arrays", "postgres_node-documents", "postgres_node-texts")
 @pytest.mark.parametrize("family", FAMILIES)
 def test_random_searches_agree_with_postgresql(twins, family):
     columns, indexes, conditions = FAMILIES[family]
@@ -165,6 +166,7 @@ def test_random_searches_agree_with_postgresql(twins, family):
             assert not twins.agree(query) or "Bitmap Index Scan" in plan_of(twins.ours, query)
 
 
+@pytest.mark.gate
 def test_a_join_searches_each_partition_again_for_each_row(twins):
     twins.agree(f"""CREATE TABLE t (id int, tags int[]) PARTITION BY RANGE (id); {INDEX};
         CREATE TABLE low PARTITION OF t FOR VALUES FROM (0) TO (15); CREATE TABLE high PARTITION OF t DEFAULT;
@@ -178,6 +180,7 @@ def test_a_join_searches_each_partition_again_for_each_row(twins):
         twins.agree(query)
 
 
+@pytest.mark.gate
 def test_the_rare_terms_set_the_cost(url, connect):
     one = connect(url)
     run(one, f"{TAGGED.format(rows=5000)}; {INDEX}; RESET enable_seqscan; ANALYZE t")
@@ -187,6 +190,7 @@ def test_the_rare_terms_set_the_cost(url, connect):
     assert value(one, "SET enable_seqscan = off; SELECT count(*) FROM t WHERE tags @> '{0}'") == 5000
 
 
+@pytest.mark.gate
 def test_the_beginning_of_many_words_reads_the_table_beyond_work_mem(url, connect):
     one = connect(url)
     run(
@@ -202,6 +206,7 @@ def test_the_beginning_of_many_words_reads_the_table_beyond_work_mem(url, connec
         assert (keys_read(one, query) > 9000) == reads_table
 
 
+@pytest.mark.gate
 def test_a_search_does_not_compute_a_built_in_expression_again(url, connect):
     one = connect(url)
     run(one, f"{TAGGED.format(rows=3)}; ALTER TABLE t ADD body text DEFAULT 'cat ' || repeat('x', 3000)")
@@ -212,6 +217,7 @@ def test_a_search_does_not_compute_a_built_in_expression_again(url, connect):
     assert one.notices == []
 
 
+@pytest.mark.gate
 def test_entries_that_a_replaced_function_left_over_find_nothing(url, connect):
     one = connect(url)
     function = """CREATE OR REPLACE FUNCTION shifted(int[]) RETURNS int[] IMMUTABLE LANGUAGE plpgsql
@@ -223,6 +229,7 @@ def test_entries_that_a_replaced_function_left_over_find_nothing(url, connect):
         assert run(one, f"SELECT id FROM t WHERE shifted(tags) @> '{{{term}}}'") == rows
 
 
+@pytest.mark.gate
 def test_a_partial_index_computes_nothing_for_the_rows_of_another_branch(url, connect):
     one = connect(url)
     run(
@@ -235,11 +242,13 @@ def test_a_partial_index_computes_nothing_for_the_rows_of_another_branch(url, co
         assert run(one, query) == [(2,)]
 
 
+@pytest.mark.gate
 def test_terms_without_an_order_are_refused_for_an_empty_table_too(url, connect):
     with pytest.raises(UndefinedFunction):
         run(connect(url), "CREATE TABLE t (a json[]); CREATE INDEX ON t USING gin (a)")
 
 
+@pytest.mark.gate
 def test_entries_follow_long_values_and_rewrites(postgres_node, url, connect):
     one = connect(url)
     run(one, f"{TAGGED.format(rows=9)}; {INDEX}")
@@ -260,6 +269,7 @@ def test_entries_follow_long_values_and_rewrites(postgres_node, url, connect):
         )
 
 
+@pytest.mark.gate
 def test_a_large_copy_into_an_empty_table_moves_the_entries(tiny_node, tiny_url, connect):
     one = connect(tiny_url)
     run(one, f"{TAGGED.format(rows=9)}; {INDEX}; ALTER TABLE t ADD drawn float DEFAULT random()")

@@ -75,6 +75,7 @@ def test_a_search_reads_only_its_neighbourhood(url, connect):
     assert not [notice for notice in one.notices if notice.startswith("WARNING")]
 
 
+@pytest.mark.gate
 def test_joins_cursors_and_row_locks_take_the_nearest_of_partitions(twins):
     twins.agree("""CREATE TABLE t (id int, v point) PARTITION BY RANGE (id); CREATE INDEX ON t USING gist (v);
         CREATE TABLE low PARTITION OF t FOR VALUES FROM (0) TO (20); CREATE TABLE high PARTITION OF t DEFAULT;
@@ -94,6 +95,7 @@ def test_joins_cursors_and_row_locks_take_the_nearest_of_partitions(twins):
     twins.agree("FETCH BACKWARD ALL FROM c")
 
 
+@pytest.mark.gate
 def test_a_threshold_of_zero_matches_texts_without_a_common_trigram(twins):
     twins.agree("""CREATE EXTENSION pg_trgm; CREATE TABLE t (v text); CREATE INDEX ON t USING gist (v gist_trgm_ops);
         INSERT INTO t VALUES ('cat'), ('dog'), (''), (NULL); SET plan_cache_mode = force_generic_plan""")
@@ -105,6 +107,7 @@ def test_a_threshold_of_zero_matches_texts_without_a_common_trigram(twins):
             assert twins.agree(f"EXECUTE search('{text}')") == [(count,)]
 
 
+@pytest.mark.gate
 def test_a_cube_lies_within_one_of_more_dimensions(twins):
     twins.agree("""CREATE EXTENSION cube; CREATE TABLE t (n int, v cube); CREATE INDEX ON t USING gist (v);
         INSERT INTO t SELECT n, cube((ARRAY[n % 7, n % 11, n % 3, 1])[:n % 5]::float8[])
@@ -128,6 +131,7 @@ def test_serializable_searches_conflict_with_a_box_of_a_new_size(either_url, con
     ]
 
 
+@pytest.mark.gate
 def test_a_concurrent_build_follows_boxes_that_keep_their_corners(postgres_node, url, connect):
     builder, writer = connect(url), connect(url)
     run(
@@ -149,6 +153,7 @@ def test_a_concurrent_build_follows_boxes_that_keep_their_corners(postgres_node,
     assert count_entries(postgres_node, writer, "boxes") == 8
 
 
+@pytest.mark.gate
 def test_other_classes_keep_their_warning(url, connect):
     one = connect(url)
     run(one, "CREATE TYPE words AS RANGE (subtype = text, collation = unicode)")

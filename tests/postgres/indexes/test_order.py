@@ -49,6 +49,7 @@ def random_query(random, index):
     return f"SELECT {columns} FROM t WHERE {' AND '.join(conditions) or 'true'} ORDER BY {order}"
 
 
+@pytest.mark.gate("postgres_node-text", "postgres_node-varchar", "postgres_node-char(300)")
 @pytest.mark.parametrize("kind", INDEXES)
 def test_random_lists_agree_with_postgresql(twins, kind):
     random, index, rows = twins.random, INDEXES[kind], 40 if twins.is_tiny else 900
@@ -97,6 +98,7 @@ def test_unique_texts_serve_merge_joins_upserts_and_foreign_keys(twins):
     twins.agree(query)
 
 
+@pytest.mark.gate
 def test_a_page_within_a_common_text_reads_little(url, connect):
     one = connect(url)
     run(
@@ -111,6 +113,7 @@ def test_a_page_within_a_common_text_reads_little(url, connect):
         assert 0 < keys_read(one, query) < 300
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("making", "has_order"),
     [("CREATE", True), ("CREATE UNIQUE", True), ("SET ourodb.icu_order = off; CREATE", False)],

@@ -42,6 +42,7 @@ def check_keys(twins):
         assert outcome(twins.ours, f"INSERT INTO t SELECT {copy} FROM t LIMIT 1") == "23505"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("collation", ["en_US", "en-US-x-icu"])
 def test_keys_keep_their_order_through_changes_and_rebuilds(twins, collation):
     twins.agree(ENGLISH)
@@ -58,6 +59,7 @@ def test_keys_keep_their_order_through_changes_and_rebuilds(twins, collation):
         check_keys(twins)
 
 
+@pytest.mark.gate
 def test_an_old_snapshot_does_without_newer_order_entries(url, connect):
     one, reader = connect(url), connect(url)
     run(one, """CREATE TABLE t (id text COLLATE "unicode" PRIMARY KEY); INSERT INTO t VALUES ('a'), ('B')""")
@@ -157,6 +159,7 @@ def test_a_cancelled_rebuild_leaves_nothing_in_the_way(url, connect):
     assert run(one, "SELECT id FROM t WHERE name = 'new'") == [("Z-1",)]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     "rebuild", ["REINDEX TABLE t", "VACUUM FULL t", "CLUSTER t USING t_pkey", "TRUNCATE t"]
 )
@@ -172,6 +175,7 @@ def test_the_past_is_read_by_the_keys_that_it_had(url, connect, rebuild):
     assert run(one, "SELECT id FROM t WHERE id = 'B'") == [("B",)]
 
 
+@pytest.mark.gate
 def test_a_large_copy_fills_the_order_entries(tiny_url, connect):
     one = connect(tiny_url)
     run(
@@ -202,6 +206,7 @@ def test_the_longest_keys_still_fit(url, connect, collation):
     assert outcome(one, "INSERT INTO t VALUES (repeat('x', 9000))") == "54000"
 
 
+@pytest.mark.gate
 def test_a_cascade_by_a_unique_key_in_icu_is_batched(url, connect):
     one = connect(url)
     run(

@@ -63,6 +63,7 @@ def refusal_of(session, statement):
     return None
 
 
+@pytest.mark.gate
 def test_just_what_pgvector_refuses_gets_a_warning(sessions):
     ours, plain = sessions
     for number, (kind, index) in enumerate(INDEXES):
@@ -72,6 +73,7 @@ def test_just_what_pgvector_refuses_gets_a_warning(sessions):
         assert all("HINT" in warning for warning in warnings)
 
 
+@pytest.mark.gate
 def test_each_way_to_define_an_index_warns_and_a_rebuild_does_not(sessions):
     ours, _ = sessions
     run(
@@ -106,6 +108,7 @@ def test_the_warning_of_sparse_vectors_names_the_values_that_pgvector_refuses(se
     assert outcome(plain, "INSERT INTO t VALUES (seeded(1, 1001))") == "54000"
 
 
+@pytest.mark.gate
 def test_the_warning_names_the_memory_that_pgvector_needs_for_its_lists(sessions):
     ours, plain = sessions
     for session in sessions:

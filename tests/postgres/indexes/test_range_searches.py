@@ -56,6 +56,7 @@ def class_of(value: str) -> str:
     return "inet_ops" if value.startswith(("inet", "set_masklen")) else ""
 
 
+@pytest.mark.gate
 def test_a_search_reads_by_its_result(url, connect):
     one, counts = connect(url), {}
     run(one, TYPES)
@@ -82,6 +83,7 @@ def agree_on_all_pairs(twins, operators: str) -> None:
         twins.agree(query)
 
 
+@pytest.mark.gate
 def test_all_pairs_of_odd_values_agree_with_a_scan(twins):
     twins.agree(TYPES.partition(";")[2])
     for kind, bounds in EDGES.items():
@@ -101,6 +103,7 @@ def test_all_pairs_of_odd_values_agree_with_a_scan(twins):
     agree_on_all_pairs(twins, "&& >> >>= << <<= = <> < <= > >=")
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("kind", "operator_class", "value"),
     [
@@ -128,6 +131,7 @@ def test_a_constraint_reads_and_locks_only_neighbours(url, connect, kind, operat
     assert not one.notices
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("first", ["host inet_ops WITH <>", "part WITH &&"])
 def test_a_constraint_searches_by_a_column_that_narrows(url, connect, first):
     one = connect(url)
@@ -142,6 +146,7 @@ def test_a_constraint_searches_by_a_column_that_narrows(url, connect, first):
     assert not one.notices
 
 
+@pytest.mark.gate
 def test_spgist_serves_ranges_and_networks_as_gist_does(twins):
     for value, operators in (
         ("int4range(nullif(n * 3, 9), n * 3 + n % 5)", "&& @> <@ = -|- << >> &< &>"),

@@ -38,6 +38,7 @@ def fill(session, kind, metric, trained):
     run(session, f"CREATE INDEX ON t USING hnsw (v {kind}_{metric}_ops); SET enable_seqscan = off")
 
 
+@pytest.mark.gate("vector-l2", "vector-ip", "vector-cosine")
 @pytest.mark.parametrize("metric", DISTANCES)
 @pytest.mark.parametrize("kind", ["vector", "halfvec"])
 def test_recall_needs_no_fresh_centres(url, plain_url, connect, kind, metric):
@@ -60,6 +61,7 @@ def test_recall_needs_no_fresh_centres(url, plain_url, connect, kind, metric):
     assert recall_at(url) >= max(0.95, recall_at(plain_url) - 0.02)
 
 
+@pytest.mark.gate
 def test_a_search_does_not_fetch_all_rows_with_one_vector(url, connect):
     random = np.random.default_rng(1)
     placeholder, query = draw(random, 2, centre=random.normal(size=DIMENSIONS), spread=0.1)

@@ -120,6 +120,7 @@ def test_what_cannot_be_searched_keeps_its_warning(session):
     assert "Order By" not in plan_of(session, f"SELECT id FROM t {NEAR} LIMIT 1")
 
 
+@pytest.mark.gate
 def test_outliers_and_equal_vectors_spoil_no_search_and_deletes_leave_no_entry(postgres_node, url, connect):
     session = connect(url)
     install_vectors(session)

@@ -47,6 +47,7 @@ def test_code_that_spells_out_a_role_is_found(code):
     assert not renaming.mentions(code.format("postgres_fdw"), "postgres")
 
 
+@pytest.mark.gate
 def test_an_outbox_and_its_owner_go_back(hosted, guarded, moving):
     application = Application(1000)
     move = moving(application.schema, hosted, PROVIDER, cluster=guarded)

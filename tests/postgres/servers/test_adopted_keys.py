@@ -71,6 +71,7 @@ def test_a_key_grows_from_int_to_bigint_in_its_storage(anywhere):
     )
 
 
+@pytest.mark.gate("ours-statements0", "ours-statements1", "ours-statements2")
 @pytest.mark.parametrize(
     "statements",
     [
@@ -114,6 +115,7 @@ def test_an_adoption_after_a_rollback_and_beside_other_changes(anywhere):
     assert outcome(b, "UPDATE t SET wide = '7'") == "23505"
 
 
+@pytest.mark.gate
 def test_borders_need_the_rows_under_their_key_and_the_past_does_not(servers):
     one, split = servers.a, "SELECT FROM ourodb.split('t', '6')"
     run(one, f"CREATE EXTENSION ourodb; {TABLE}; {SWAP}; SET enable_seqscan = off")
@@ -130,6 +132,7 @@ def test_borders_need_the_rows_under_their_key_and_the_past_does_not(servers):
     run(one, "SELECT ourodb.place('t')")
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     "statement",
     [

@@ -23,6 +23,7 @@ def queued(servers, session, statement):
     return future
 
 
+@pytest.mark.gate
 def test_random_tries_and_releases_have_postgresqls_results(servers, plain_url, connect):
     chance, pairs = random.Random(1), [(each, connect(plain_url)) for each in servers.all]
     ends = ["BEGIN; SAVEPOINT s", "BEGIN", "ROLLBACK TO s", "COMMIT", "ROLLBACK", "DISCARD ALL"]
@@ -35,6 +36,7 @@ def test_random_tries_and_releases_have_postgresqls_results(servers, plain_url, 
         assert outcome(ours, statement) == outcome(plain, statement), (step, statement)
 
 
+@pytest.mark.gate
 def test_more_sessions_hold_locks_than_there_are_lock_proxies_and_ddl_goes_on(servers):
     run(servers.a, "CREATE TABLE t (id int PRIMARY KEY)")
     for key in range(limits.LOCK_PROXIES_MAX + 1):
@@ -43,6 +45,7 @@ def test_more_sessions_hold_locks_than_there_are_lock_proxies_and_ddl_goes_on(se
     assert servers.everywhere(f"SELECT pg_try_advisory_lock_shared({key})") == [(False,)]
 
 
+@pytest.mark.gate
 def test_a_transactions_end_frees_more_locks_than_one_request_holds(servers):
     take = "SELECT bool_and(pg_try_advisory_xact_lock(n)) FROM generate_series(1, 520) n"
     assert run(servers.a, take) == run(servers.b, take) == [(True,)]
@@ -68,6 +71,7 @@ def test_the_views_show_holder_and_waiters_in_their_order(anywhere):
     assert [row[0] for row in run(observer, LOCKS)] == [a]
 
 
+@pytest.mark.gate("ours")
 def test_the_second_of_two_upgrades_fails(anywhere):
     for session in anywhere.b, anywhere.c:
         run(session, "BEGIN; SELECT pg_advisory_xact_lock_shared(1)")
@@ -76,6 +80,7 @@ def test_the_second_of_two_upgrades_fails(anywhere):
     assert ended(first) == [[("",)]]
 
 
+@pytest.mark.gate("ours")
 def test_a_shared_lock_passes_its_queue_to_avoid_a_deadlock(anywhere):
     run(anywhere.a, "BEGIN; SELECT pg_advisory_xact_lock_shared(1)")
     run(anywhere.c, "BEGIN; SELECT pg_advisory_xact_lock(2)")

@@ -115,6 +115,7 @@ RESHAPINGS = [
 ]
 
 
+@pytest.mark.gate
 def test_changed_fields_bounds_and_children_give_the_old_rows_or_an_error(url, connect):
     session = connect(url)
     for number, (setup, change, query, expected) in enumerate(RESHAPINGS):
@@ -169,6 +170,7 @@ def test_a_rescue_has_the_dump_of_its_moment(servers, then, rescue, all_serving,
     assert [dump(all_serving.postgres_url("rescue", node=node)) for node in range(3)] == [before] * 3
 
 
+@pytest.mark.gate
 def test_a_rescue_of_some_tables_outlasts_their_database_and_owner(all_serving, servers, rescue, connect):
     all_serving.psql("CREATE ROLE gone", "CREATE DATABASE shop TEMPLATE template0 LOCALE 'C' ENCODING LATIN1")
     owned = 'CREATE TABLE "Öl, fein" (id serial); ALTER TABLE t OWNER TO gone; GRANT ALL ON p TO gone'

@@ -60,6 +60,7 @@ CONTENT = """
 """
 
 
+@pytest.mark.gate
 def test_migrations_through_changing_servers_leave_one_schema(servers, plain_url, connect, postgres_programs):
     plain = connect(plain_url)
     for number, statement in enumerate(MIGRATIONS):
@@ -81,6 +82,7 @@ def test_a_prepared_statement_follows_ddl_on_another_server(anywhere):
     assert outcome(anywhere.b, "EXECUTE p(2)") == "23505"
 
 
+@pytest.mark.gate("ours")
 def test_a_trigger_fires_on_a_server_whose_vacuum_had_cleared_the_tables_flag(anywhere):
     trigger = "CREATE TRIGGER x BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()"
     run(anywhere.a, "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'")
@@ -108,6 +110,7 @@ def test_a_grant_beside_a_tables_first_index_loses_no_unique_key(servers, grant_
     ]
 
 
+@pytest.mark.gate("ours-CREATE INDEX ON t (id)", "ours-ANALYZE t")
 @pytest.mark.parametrize("change", ["CREATE INDEX ON t (id)", "ANALYZE t"])
 def test_a_change_in_place_waits_for_a_grant_on_another_server(anywhere, change):
     run(anywhere.a, "CREATE TABLE t AS SELECT 1 AS id")
@@ -119,6 +122,7 @@ def test_a_change_in_place_waits_for_a_grant_on_another_server(anywhere, change)
     assert anywhere.everywhere(state) == [(True, True)]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("kind", ["TABLE", "SCHEMA", "FUNCTION"])
 def test_a_grant_waits_for_another_on_the_same_object_and_both_count(servers, kind):
     run(servers.a, "CREATE TABLE x (); CREATE SCHEMA x; CREATE FUNCTION x() RETURNS int RETURN 1")
@@ -144,6 +148,7 @@ def test_a_grant_that_waits_for_a_change_of_its_row_is_not_in_the_way_of_the_nex
     assert ended(grant) in ([-1], ["XX000"])
 
 
+@pytest.mark.gate
 def test_two_grants_on_all_tables_of_a_schema_take_turns(servers):
     """Each change moves a table's row to the end, so the second lists them as v, t, u."""
     grant, every = "GRANT SELECT ON {} TO pg_monitor", "ALL TABLES IN SCHEMA public"
@@ -158,6 +163,7 @@ def test_two_grants_on_all_tables_of_a_schema_take_turns(servers):
     assert ended(first, second) == [-1, -1]
 
 
+@pytest.mark.gate
 def test_a_grant_on_many_objects_leaves_room_in_the_table_of_locks(servers):
     run(servers.a, ";".join(f"CREATE FUNCTION f{number}() RETURNS int RETURN 1" for number in range(100)))
     run(servers.a, "BEGIN; GRANT ALL ON ALL FUNCTIONS IN SCHEMA public TO pg_monitor")
@@ -189,6 +195,7 @@ def test_the_second_that_gives_a_name_waits_and_finds_it_taken(anywhere, first, 
     assert ended(later) == ["23505"]
 
 
+@pytest.mark.gate("ours")
 def test_a_name_is_free_after_its_savepoint_and_temporary_ones_always_are(anywhere):
     anywhere.everywhere("BEGIN; CREATE TEMP TABLE t (id text PRIMARY KEY); SAVEPOINT s")
     run(anywhere.a, "CREATE ROLE twin")
@@ -197,6 +204,7 @@ def test_a_name_is_free_after_its_savepoint_and_temporary_ones_always_are(anywhe
     assert ended(later) == [-1]
 
 
+@pytest.mark.gate("ours-TRUNCATE t-ALL TABLES IN SCHEMA public", "ours-ALTER TABLE t ADD m int-t")
 @pytest.mark.parametrize(
     ("change", "granted"), [("TRUNCATE t", "ALL TABLES IN SCHEMA public"), ("ALTER TABLE t ADD m int", "t")]
 )
@@ -210,6 +218,7 @@ def test_a_grant_waits_for_an_open_change_of_its_table(anywhere, change, granted
     assert anywhere.everywhere("SELECT n FROM t") == [(1,)]
 
 
+@pytest.mark.gate
 def test_of_two_changes_of_one_function_the_first_commit_wins(servers):
     run(servers.a, FUNCTION.format(0))
     run(servers.a, f"BEGIN; {FUNCTION.format(1)}")
@@ -240,6 +249,7 @@ def test_a_role_and_its_rights_change_on_all_servers_at_once(servers, connect):
         connect(servers.urls[2].replace("//postgres@", "//clerk@"))
 
 
+@pytest.mark.gate("ours")
 def test_an_older_snapshot_reads_a_table_that_another_server_has_rewritten_and_indexed(anywhere):
     run(anywhere.a, "CREATE TABLE t AS SELECT i AS id FROM generate_series(1, 900) i")
     run(anywhere.b, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
@@ -248,6 +258,7 @@ def test_an_older_snapshot_reads_a_table_that_another_server_has_rewritten_and_i
     assert run(anywhere.b, "SELECT id FROM t WHERE id = 6") == [(6,)]
 
 
+@pytest.mark.gate
 def test_temporary_tables_stay_on_their_server(servers):
     for number, session in enumerate(servers.all):
         run(
@@ -298,6 +309,7 @@ def test_a_database_is_made_from_a_session_in_its_template(all_serving, connect)
     run(maker, "DROP DATABASE from_within WITH (FORCE)")
 
 
+@pytest.mark.gate
 def test_servers_take_their_oids_from_different_blocks(servers):
     make = (
         "DO $$ BEGIN FOR i IN 1..{} LOOP EXECUTE format('CREATE TYPE {}%s AS ENUM ({})', i); END LOOP; END $$"

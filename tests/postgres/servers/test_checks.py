@@ -200,6 +200,7 @@ def insert(rule: str, numbers: Any) -> str:
     return f"INSERT INTO t (v) SELECT {RULES[rule][1].format('i')} FROM unnest(ARRAY{list(numbers)}) i"
 
 
+@pytest.mark.gate("ours-hashed", "ours-deferrable", "ours-deferred")
 @pytest.mark.parametrize("rule", RULES)
 def test_a_batch_waits_for_another_server_and_sees_its_outcome(anywhere, rule):
     a, b = anywhere.a, anywhere.b
@@ -216,6 +217,7 @@ def test_a_batch_waits_for_another_server_and_sees_its_outcome(anywhere, rule):
         assert ended(waiter) == [wanted], change
 
 
+@pytest.mark.gate("ours-hashed", "ours-ranges")
 @pytest.mark.parametrize("rule", ["hashed", "ranges"])
 def test_a_waiting_batch_holds_no_later_row(anywhere, rule):
     a, b = anywhere.a, anywhere.b
@@ -227,6 +229,7 @@ def test_a_waiting_batch_holds_no_later_row(anywhere, rule):
     assert ended(waiter) == [9]
 
 
+@pytest.mark.gate("ours")
 def test_an_upsert_waits_for_a_row_without_its_guard(anywhere):
     a, b = anywhere.a, anywhere.b
     run(a, table("hashed"))
@@ -239,6 +242,7 @@ def test_an_upsert_waits_for_a_row_without_its_guard(anywhere):
     assert ended(waiter) == [[("1",)]]
 
 
+@pytest.mark.gate("ours-hashed", "ours-deferrable", "ours-deferred")
 @pytest.mark.parametrize("rule", RULES)
 def test_racing_batches_commit_no_conflicting_rows(anywhere, rule):
     def write(number: int) -> int:
@@ -264,6 +268,7 @@ def test_racing_batches_commit_no_conflicting_rows(anywhere, rule):
     assert anywhere.everywhere("SELECT count(*), count(DISTINCT v) FROM t") == [(count, count)]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("rule", RULES)
 def test_one_row_takes_few_requests(url, connect, rule):
     one = connect(url)

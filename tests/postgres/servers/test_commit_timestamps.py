@@ -105,6 +105,7 @@ def test_times_outlast_restarts_and_restores(ring, connect, tmp_path):
     )
 
 
+@pytest.mark.gate("url")
 def test_the_functions_need_the_setting(either_url, connect):
     session = connect(either_url)
     assert [outcome(session, query) for query in (time_of(value(session, ASK)), LAST)] == ["55000"] * 2

@@ -24,6 +24,7 @@ def counted(session, statement):
     run(session, "SELECT pg_stat_force_next_flush()")
 
 
+@pytest.mark.gate("ours")
 def test_counters_are_sums_and_are_reset_everywhere(anywhere):
     run(anywhere.a, TABLE)
     for number, session in enumerate(anywhere.all):
@@ -40,6 +41,7 @@ def test_counters_are_sums_and_are_reset_everywhere(anywhere):
     assert anywhere.everywhere(shown) == [(0, 0, False)]
 
 
+@pytest.mark.gate("ours")
 def test_live_rows_count_once_whichever_server_changes_or_counts_them(anywhere):
     run(anywhere.a, TABLE)
     steps = [
@@ -62,6 +64,7 @@ def test_live_rows_count_once_whichever_server_changes_or_counts_them(anywhere):
         assert anywhere.everywhere("SELECT n_live_tup FROM pg_stat_user_tables") == [(rows,)], statement
 
 
+@pytest.mark.gate
 def test_sizes_follow_the_writes_of_other_servers(servers):
     run(servers.a, TABLE)
     # As on PostgreSQL, a database's size includes the relation cache's file, which autovacuum may delete.

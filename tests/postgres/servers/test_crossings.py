@@ -63,6 +63,7 @@ def test_serializable_counts_a_parent_that_it_has_missed(anywhere):
     assert outcome(anywhere.a, "COMMIT") == "40001"
 
 
+@pytest.mark.gate("ours")
 def test_a_login_trigger_fires_on_a_server_whose_login_had_cleared_the_flag(anywhere):
     trigger = "CREATE EVENT TRIGGER greet ON login EXECUTE FUNCTION greet()"
     run(
@@ -78,6 +79,7 @@ def test_a_login_trigger_fires_on_a_server_whose_login_had_cleared_the_flag(anyw
     ] * 3
 
 
+@pytest.mark.gate("ours")
 def test_a_concurrent_detach_keeps_nobody_from_the_partition_while_it_waits(anywhere):
     run(anywhere.a, "CREATE TABLE t (id int) PARTITION BY LIST (id)")
     run(anywhere.a, "; ".join(f"CREATE TABLE t{n} PARTITION OF t FOR VALUES IN ({n})" for n in (1, 2)))
@@ -88,6 +90,7 @@ def test_a_concurrent_detach_keeps_nobody_from_the_partition_while_it_waits(anyw
     assert (read, ended(detach)) == ([], [-1])
 
 
+@pytest.mark.gate
 def test_settings_from_two_servers_at_once_reach_all(servers):
     names = ["work_mem", "temp_file_limit", "maintenance_work_mem"]
     try:
@@ -165,6 +168,7 @@ SET debug_parallel_query = on; SELECT count(*) FROM u; SELECT count(*) FROM pg_c
 """.strip().splitlines()
 
 
+@pytest.mark.gate
 def test_rarer_ddl_through_changing_servers_leaves_one_schema(servers, plain_url, connect, postgres_programs):
     plain = connect(plain_url)
     for number, statement in enumerate(RARER):
@@ -182,6 +186,7 @@ def test_serializable_counts_a_read_whose_table_lock_is_gone(anywhere):
     assert outcome(anywhere.a, "INSERT INTO u VALUES (1); COMMIT") == "40001"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     "making",
     [

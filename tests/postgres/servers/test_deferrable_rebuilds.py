@@ -36,6 +36,7 @@ def check_key(session):
     assert run(session, "SELECT id FROM t WHERE u IN (1, 3, 20) ORDER BY u") == [(1,), (3,), (20,)]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("kind", ["UNIQUE", "PRIMARY KEY"])
 def test_the_key_stays_deferred_in_each_phase(servers, kind):
     builder, writer, holder = servers.all

@@ -17,6 +17,7 @@ from ourodb.testing.process import until
 TABLES = "CREATE TABLE t (id serial PRIMARY KEY, n int); INSERT INTO t (n) VALUES (0); CREATE TABLE u (n int)"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 def test_a_servers_end_frees_its_locks_and_closes_only_listeners_elsewhere(servers, all_serving, fault):
     run(servers.a, TABLES)
@@ -105,7 +106,7 @@ def test_a_lost_lock_has_its_cause_in_the_error_the_metrics_and_the_log(servers,
     all_serving.make_whole()
 
 
-@pytest.mark.soak
+@pytest.mark.gate("its node-0.05")
 @pytest.mark.parametrize("delay_s", [0, 0.05, 0.5])
 @pytest.mark.parametrize("victim", [0, 1], ids=["its node", "another node"])
 def test_a_kill_during_a_large_commit_leaves_all_rows_or_none(servers, all_serving, victim, delay_s):

@@ -91,6 +91,7 @@ def test_a_check_by_an_index_that_is_newer_than_the_series_finds_the_child(anywh
     assert ended(future) == ["23503"]
 
 
+@pytest.mark.gate("ours-0", "ours-1")
 @pytest.mark.parametrize("server", [0, 1])
 def test_a_cascade_finds_the_child_whose_writer_it_has_waited_for(anywhere, server):
     run(

@@ -22,6 +22,7 @@ def hot(node, kind, database):
     return [one for one in node.status("/overview")["postgres"][kind] if one["database"] == database]
 
 
+@pytest.mark.gate
 def test_a_table_counts_the_rows_of_all_servers(servers, all_serving):
     ((database,),) = run(servers.a, "SELECT current_database()")
     run(servers.a, "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (n int); CREATE TABLE idle (n int)")

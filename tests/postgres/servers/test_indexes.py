@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from tests.postgres.indexes.twins import plan_of
 from tests.postgres.tables.sessions import run
 
@@ -9,6 +10,7 @@ BY_TERM = "SELECT name FROM t WHERE tags @> '{1}'"
 BY_NAME = "SELECT name FROM t ORDER BY name LIMIT 9"
 
 
+@pytest.mark.gate
 def test_all_servers_use_and_write_an_index_of_one(servers, connect):
     sessions = [connect(url) for url in servers.urls]
     run(sessions[0], 'CREATE TABLE t (name text COLLATE "sv_SE", tags int[])')

@@ -14,6 +14,7 @@ from ourodb.testing.process import until
 TABLES = "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE TABLE u AS SELECT 1 AS id, 0 AS n"
 
 
+@pytest.mark.gate("ours-0", "ours-1", "ours-2")
 @pytest.mark.parametrize("reader", range(3))
 def test_ddl_waits_for_a_reader_on_any_server_and_later_readers_wait_for_it(anywhere, reader):
     run(anywhere.a, TABLES)
@@ -52,6 +53,7 @@ def test_a_concurrent_index_waits_for_writers_and_snapshots_but_lets_others_writ
     assert anywhere.everywhere("SET enable_seqscan = off; SELECT count(*) FROM t WHERE n = 7") == [(2,)]
 
 
+@pytest.mark.gate("ours-LOCK t NOWAIT-55P03", "ours-SET lock_timeout = 200; LOCK t-55P03")
 @pytest.mark.parametrize(
     ("attempt", "code"),
     [("LOCK t NOWAIT", "55P03"), ("SET lock_timeout = 200; LOCK t", "55P03"), ("TRUNCATE t", "57014")],
@@ -86,12 +88,14 @@ def test_skip_locked_passes_over_a_table_that_is_locked_on_another_server(anywhe
     assert outcome(anywhere.c, "LOCK t, u NOWAIT") == -1
 
 
+@pytest.mark.gate("ours")
 def test_skip_locked_keeps_no_lock_on_what_it_cannot_analyze(anywhere):
     run(anywhere.a, "CREATE VIEW v AS SELECT 1")
     run(anywhere.b, "BEGIN; ANALYZE (SKIP_LOCKED) v")
     assert outcome(anywhere.c, "BEGIN; LOCK v NOWAIT") == -1
 
 
+@pytest.mark.gate("ours")
 def test_a_rollback_to_a_savepoint_frees_only_its_own_locks(anywhere):
     run(anywhere.a, TABLES)
     run(anywhere.a, "BEGIN; LOCK t; SAVEPOINT s; LOCK u; ROLLBACK TO s")
@@ -99,6 +103,7 @@ def test_a_rollback_to_a_savepoint_frees_only_its_own_locks(anywhere):
     assert outcome(anywhere.c, "BEGIN; LOCK t IN ACCESS SHARE MODE NOWAIT") == "55P03"
 
 
+@pytest.mark.gate("ours")
 def test_the_locks_of_a_closed_session_end(anywhere):
     run(anywhere.a, TABLES)
     run(anywhere.a, "BEGIN; SELECT pg_advisory_lock(1); DROP TABLE u")
@@ -107,6 +112,7 @@ def test_the_locks_of_a_closed_session_end(anywhere):
     assert ended(read) == [[(0, "")]]
 
 
+@pytest.mark.gate("ours-first0-second0", "ours-first1-second1", "ours-first2-second2")
 @pytest.mark.parametrize(
     ("first", "second"),
     [
@@ -143,6 +149,7 @@ def test_a_notification_takes_no_broadcast_but_a_built_in_schema_does(servers):
     assert ended(drop) == ["2BP01"]
 
 
+@pytest.mark.gate
 def test_more_lock_proxies_than_postgresql_has_workers_leave_room_for_an_applier(servers):
     run(servers.a, "CREATE TABLE gate ()")
     for number in range(9):
@@ -164,6 +171,7 @@ def test_each_server_shows_who_waits_for_a_lock(servers):
     assert ended(*waits) == [1, -1]
 
 
+@pytest.mark.gate("ours")
 def test_a_broadcast_gives_way_where_postgresql_would_reorder_its_queue(anywhere):
     run(anywhere.a, TABLES)
     run(anywhere.c, "BEGIN; SELECT FROM t")
@@ -174,6 +182,7 @@ def test_a_broadcast_gives_way_where_postgresql_would_reorder_its_queue(anywhere
     assert ended(update, change) == [-1, -1]
 
 
+@pytest.mark.gate("ours-0", "ours-1", "ours-2")
 @pytest.mark.parametrize("turn", range(3))
 def test_a_broadcast_on_any_server_gives_way_to_a_weaker_one(anywhere, turn):
     run(anywhere.a, TABLES)
@@ -185,6 +194,7 @@ def test_a_broadcast_on_any_server_gives_way_to_a_weaker_one(anywhere, turn):
     assert ended(*waits) == [-1, -1]
 
 
+@pytest.mark.gate("ours")
 def test_a_circle_through_two_broadcasts_ends_without_a_victim(anywhere):
     run(anywhere.a, TABLES)
     run(anywhere.b, "BEGIN; SELECT FROM t")
@@ -194,6 +204,7 @@ def test_a_circle_through_two_broadcasts_ends_without_a_victim(anywhere):
     assert ended(*broadcasts, *readers) == [-1] * 4
 
 
+@pytest.mark.gate("ours-LOCK u", "ours-SELECT pg_advisory_xact_lock(7)")
 @pytest.mark.parametrize("lock", ["LOCK u", "SELECT pg_advisory_xact_lock(7)"])
 def test_requests_for_one_lock_queue_and_each_holder_sees_the_last(anywhere, lock):
     run(anywhere.a, TABLES)
@@ -209,6 +220,11 @@ def test_requests_for_one_lock_queue_and_each_holder_sees_the_last(anywhere, loc
     assert anywhere.everywhere("SELECT n FROM u") == [(48,)]
 
 
+@pytest.mark.gate(
+    "ours--1, 2-SELECT pg_advisory_unlock({})",
+    "ours--1, 2-SELECT pg_advisory_unlock_all()",
+    "ours--1, 2-DISCARD ALL",
+)
 @pytest.mark.parametrize(
     "release", ["SELECT pg_advisory_unlock({})", "SELECT pg_advisory_unlock_all()", "DISCARD ALL"]
 )

@@ -21,6 +21,7 @@ def heard_until_end(listener):
     return [(each.channel, each.payload) for each in listener.notifies[:-1]]
 
 
+@pytest.mark.gate("ours")
 def test_listeners_everywhere_hear_what_is_committed_once_and_in_order(anywhere):
     listeners = [anywhere.on(number) for number in range(3)]
     for listener in listeners:
@@ -40,6 +41,7 @@ def test_listeners_everywhere_hear_what_is_committed_once_and_in_order(anywhere)
     assert senders == {anywhere.b.get_backend_pid()}
 
 
+@pytest.mark.gate("ours-17", "ours-18", "ours-1000")
 @pytest.mark.parametrize("count", [17, 18, 1_000])
 def test_many_long_notifications_of_one_commit_all_arrive(anywhere, count):
     run(anywhere.c, "LISTEN jobs")
@@ -48,6 +50,7 @@ def test_many_long_notifications_of_one_commit_all_arrive(anywhere, count):
     assert [int(payload) for _, payload in heard_until_end(anywhere.c)] == list(range(1, count + 1))
 
 
+@pytest.mark.gate("ours")
 def test_a_listener_finds_the_table_and_the_row_of_the_commit_that_it_hears(anywhere):
     run(anywhere.c, "LISTEN jobs")
     run(anywhere.a, "CREATE TABLE t AS SELECT 1 AS n; NOTIFY jobs, 'end'")
@@ -55,6 +58,7 @@ def test_a_listener_finds_the_table_and_the_row_of_the_commit_that_it_hears(anyw
     assert run(anywhere.c, "SELECT n FROM t") == [(1,)]
 
 
+@pytest.mark.gate
 def test_a_notification_stays_in_its_database(servers, all_serving, connect):
     run(servers.c, "LISTEN jobs")
     run(connect(all_serving.postgres_url(node=0)), "NOTIFY jobs, 'astray'")
@@ -93,6 +97,7 @@ def test_listeners_outlast_the_stop_of_another_server_and_hear_all_its_commits(s
     assert heard[: len(acknowledged)] == acknowledged
 
 
+@pytest.mark.gate("ours")
 def test_equal_notifications_fold_over_messages_and_savepoints(anywhere):
     run(anywhere.c, "LISTEN jobs")
     many = "SELECT count(pg_notify('jobs', (i % 2500)::text)) FROM generate_series(0, 9999) i"
@@ -104,6 +109,7 @@ def test_equal_notifications_fold_over_messages_and_savepoints(anywhere):
     assert [int(payload) for _, payload in heard_until_end(anywhere.c)] == list(range(2501))
 
 
+@pytest.mark.gate("ours")
 def test_a_client_that_changes_servers_is_heard_in_its_order(anywhere):
     listeners = [anywhere.on(number) for number in range(3)]
     for listener in listeners:

@@ -16,6 +16,7 @@ from tests.server.admin.browser import PROGRAM, Browser
 from ourodb.testing.process import until
 
 
+@pytest.mark.gate
 def test_each_server_shows_its_own_clients_commits_and_hits(servers, all_serving):
     node = all_serving.nodes[0]
     run(servers.a, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)")

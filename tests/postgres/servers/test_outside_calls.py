@@ -22,6 +22,7 @@ WAYS = {
 }
 
 
+@pytest.mark.gate("ours-dblink", "ours-polling", "ours-postgres_fdw")
 @pytest.mark.parametrize("way", WAYS)
 def test_rows_and_numbers_follow_a_commit_through_another_server(anywhere, way):
     def options(*names):

@@ -63,6 +63,7 @@ def has_ended(session) -> bool:
     return False
 
 
+@pytest.mark.gate("0-True")
 @pytest.mark.parametrize(("waited_s", "is_urgent"), [(DAY_S, False), (0, True)])
 def test_each_server_cancels_the_holders_and_nobody_else(servers, store, locks, waited_s, is_urgent):
     run(servers.a, "BEGIN; SELECT FROM other")

@@ -12,6 +12,7 @@ MERGE = "MERGE INTO pg_class USING (SELECT) one ON relname = 't' WHEN MATCHED TH
 GRANT = "GRANT SELECT ON t TO pg_monitor"
 
 
+@pytest.mark.gate("ours")
 def test_updates_of_a_tables_row_take_turns_and_all_count(anywhere):
     """One waiter at a time: a plain PostgreSQL can deadlock two that wait for the same row of pg_class."""
     run(anywhere.a, "CREATE TABLE t (n int)")
@@ -23,6 +24,7 @@ def test_updates_of_a_tables_row_take_turns_and_all_count(anywhere):
     assert anywhere.everywhere(READ) == [(6,)]
 
 
+@pytest.mark.gate
 def test_waiters_for_a_tables_row_on_two_servers_both_count(servers):
     run(servers.a, "CREATE TABLE t (n int)")
     run(servers.a, f"BEGIN; {ADD}")
@@ -32,6 +34,7 @@ def test_waiters_for_a_tables_row_on_two_servers_both_count(servers):
     assert servers.everywhere(READ) == [(4,)]
 
 
+@pytest.mark.gate("ours")
 def test_a_waiter_checks_the_newest_version_of_its_row(anywhere):
     run(anywhere.a, "CREATE TYPE mood AS ENUM ('a', 'b', 'c')")
     run(anywhere.a, "BEGIN; UPDATE pg_enum SET enumsortorder = enumsortorder * 10")
@@ -42,6 +45,7 @@ def test_a_waiter_checks_the_newest_version_of_its_row(anywhere):
     assert anywhere.everywhere("SELECT enumlabel FROM pg_enum") == [("b",)]
 
 
+@pytest.mark.gate("ours")
 def test_ddl_and_a_lock_on_its_row_wait_for_each_other(anywhere):
     run(anywhere.a, "CREATE TABLE t (n int)")
     for change in (GRANT, "ALTER TABLE t ADD m int"):
@@ -56,6 +60,7 @@ def test_ddl_and_a_lock_on_its_row_wait_for_each_other(anywhere):
         assert ended(later) == [-1]
 
 
+@pytest.mark.gate("ours-pg_class WHERE relname = 't'")
 @pytest.mark.parametrize(
     "rows", ["pg_class WHERE relname = 't'", "pg_database WHERE datname = current_database()"]
 )
@@ -72,6 +77,7 @@ def test_a_lock_has_its_mode_and_ends_with_its_savepoint(anywhere, rows):
     assert outcome(anywhere.b, f"SELECT 1 FROM {rows} FOR UPDATE NOWAIT") == [(1,)]
 
 
+@pytest.mark.gate
 def test_many_locked_rows_leave_room_in_the_table_of_locks(servers):
     run(servers.a, "BEGIN; SELECT FROM pg_proc FOR UPDATE")
     [(count,)] = run(servers.b, "SELECT count(*) FROM pg_locks WHERE classid = 'pg_proc'::regclass")

@@ -14,6 +14,7 @@ from ourodb.testing.process import until
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT i, 0 FROM generate_series(1, 9) i"
 
 
+@pytest.mark.gate("ours")
 def test_a_write_on_one_server_is_read_at_once_on_the_others(anywhere):
     run(anywhere.a, f"{TABLE}; CREATE INDEX ON t (n)")
     for turn in range(1, 61):
@@ -25,6 +26,7 @@ def test_a_write_on_one_server_is_read_at_once_on_the_others(anywhere):
         assert anywhere.everywhere("SELECT count(*) FROM t WHERE n = -1") == [(turn,)]
 
 
+@pytest.mark.gate
 def test_a_server_keeps_its_cached_rows_through_the_writes_of_others(servers):
     run(servers.a, "CREATE TABLE t AS SELECT i AS id, 0 AS n FROM generate_series(1, 500) i")
     run(servers.a, "ALTER TABLE t ADD PRIMARY KEY (id)")
@@ -35,6 +37,7 @@ def test_a_server_keeps_its_cached_rows_through_the_writes_of_others(servers):
     assert run(servers.b, "SELECT sum(n) FROM t") == [(1,)]
 
 
+@pytest.mark.gate
 def test_the_values_of_a_small_commit_spare_the_other_servers_their_misses(servers):
     run(servers.a, "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0), (2, 0)")
     assert servers.everywhere("SELECT sum(n) FROM t") == [(0,)]
@@ -45,6 +48,7 @@ def test_the_values_of_a_small_commit_spare_the_other_servers_their_misses(serve
     assert servers.everywhere("SELECT sum(n) FROM t") == [(5,)]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("rows", [1_500, 6_000])
 def test_a_commit_on_either_side_of_an_invalidations_size_outdates_all_its_rows(servers, rows):
     run(servers.a, "CREATE TABLE t (id bigint PRIMARY KEY, n int)")
@@ -73,6 +77,7 @@ def test_repeatable_read_keeps_the_moment_of_its_first_statement(anywhere):
     assert outcome(anywhere.b, "UPDATE t SET n = 2 WHERE id = 1") == "40001"
 
 
+@pytest.mark.gate("ours")
 def test_a_cursor_keeps_the_moment_of_its_declaration(anywhere):
     run(anywhere.a, TABLE)
     run(anywhere.b, "BEGIN; DECLARE c CURSOR FOR SELECT n FROM t WHERE id = 1")
@@ -80,6 +85,7 @@ def test_a_cursor_keeps_the_moment_of_its_declaration(anywhere):
     assert run(anywhere.b, "FETCH c") == [(0,)]
 
 
+@pytest.mark.gate("ours")
 def test_an_update_waits_for_the_holder_on_another_server_and_takes_its_row(anywhere):
     run(anywhere.a, TABLE)
     run(anywhere.a, "BEGIN; UPDATE t SET n = n + 1 WHERE id = 1")
@@ -88,6 +94,7 @@ def test_an_update_waits_for_the_holder_on_another_server_and_takes_its_row(anyw
     assert ended(update) == [[(2,)]]
 
 
+@pytest.mark.gate("ours")
 def test_nowait_and_skip_locked_see_the_holder_until_its_client_has_the_end(anywhere):
     run(anywhere.a, TABLE)
     for end in ("ROLLBACK", "COMMIT", "ROLLBACK TO s") * 5:
@@ -108,6 +115,7 @@ def test_servers_begin_their_transaction_ids_far_apart(servers):
     assert min(xids[1] - xids[0], xids[2] - xids[1]) > 1_000_000
 
 
+@pytest.mark.gate("ours")
 def test_lock_timeout_ends_a_wait_for_another_server(anywhere):
     run(anywhere.a, TABLE)
     run(anywhere.a, "BEGIN; DELETE FROM t WHERE id = 1")
@@ -123,6 +131,7 @@ def test_a_unique_key_and_a_parent_hold_over_servers(anywhere):
     assert ended(twin, deletion) == ["23505", "23503"]
 
 
+@pytest.mark.gate("ours")
 def test_one_of_three_transactions_in_a_circle_of_rows_fails(anywhere):
     run(anywhere.a, TABLE)
     for number, session in enumerate(anywhere.all):

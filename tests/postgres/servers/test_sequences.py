@@ -21,6 +21,7 @@ def rows(*values):
     return [value if isinstance(value, str) else [(value,)] for value in values]
 
 
+@pytest.mark.gate("ours--expected0", "ours-INCREMENT -3 START -2-expected1", "ours-MAXVALUE 3-expected2")
 @pytest.mark.parametrize(
     ("options", "expected"),
     [
@@ -38,6 +39,7 @@ def test_numbers_follow_each_other_whichever_server_is_asked(anywhere, options, 
     assert numbers(anywhere, len(expected)) == rows(*expected)
 
 
+@pytest.mark.gate("ours-1", "ours-5", "ours-1023")
 @pytest.mark.parametrize("count", [1, 5, 1_023, 1_024, 3_000])
 def test_a_statement_of_many_rows_leaves_no_gap(anywhere, count):
     run(anywhere.a, "CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY, n int)")
@@ -46,6 +48,7 @@ def test_a_statement_of_many_rows_leaves_no_gap(anywhere, count):
     assert run(anywhere.a, "SELECT currval('t_id_seq'), lastval()") == [(count, count)]
 
 
+@pytest.mark.gate("ours")
 def test_every_way_to_read_or_change_a_sequence_finds_the_last_number(anywhere):
     a, b, c = anywhere.all
     run(a, "CREATE SEQUENCE s AS int")
@@ -128,6 +131,7 @@ def test_a_refused_call_takes_no_number(anywhere):
     assert numbers(anywhere, 1) == rows(1)
 
 
+@pytest.mark.gate
 def test_no_number_comes_twice_under_load(servers):
     run(servers.a, "CREATE SEQUENCE s")
 
@@ -155,6 +159,9 @@ def test_the_copy_of_a_template_counts_on_without_a_gap(all_serving, connect):
     assert found == [(3, -11, 1)]
 
 
+@pytest.mark.gate(
+    "ours-PERFORM FROM t FOR UPDATE", "ours-PERFORM pg_advisory_xact_lock(1)", "ours-LOCK t IN EXCLUSIVE MODE"
+)
 @pytest.mark.parametrize(
     "lock", ["PERFORM FROM t FOR UPDATE", "PERFORM pg_advisory_xact_lock(1)", "LOCK t IN EXCLUSIVE MODE"]
 )
@@ -168,6 +175,7 @@ def test_a_number_under_a_lock_exceeds_those_of_its_earlier_holders(anywhere, lo
         list(pool.map(lambda session: [run(session, stamp) for _ in range(8)], anywhere.all))
 
 
+@pytest.mark.gate("ours-1-21-CACHE 1", "ours-1-21-SET UNLOGGED", "ours-12-31-CACHE 1")
 @pytest.mark.parametrize("change", ["CACHE 1", "SET UNLOGGED"])
 @pytest.mark.parametrize(("taken", "expected"), [(1, 21), (12, 31)])
 def test_a_change_under_an_earlier_lock_keeps_the_cached_numbers_of_all(anywhere, change, taken, expected):
@@ -178,6 +186,7 @@ def test_a_change_under_an_earlier_lock_keeps_the_cached_numbers_of_all(anywhere
     assert run(anywhere.c, "SELECT nextval('r')") == [(expected,)]
 
 
+@pytest.mark.gate("ours")
 def test_a_scan_shows_the_value_at_the_time_of_its_fetch(anywhere):
     run(anywhere.a, "CREATE SEQUENCE s CACHE 10")
     run(anywhere.a, "SELECT nextval('s'), pg_advisory_lock(1)")

@@ -77,6 +77,7 @@ def test_the_second_of_two_that_change_what_the_other_has_read_fails(each_way):
         run(each_way.b, "ROLLBACK")
 
 
+@pytest.mark.gate
 def test_rows_from_the_cache_count_as_read(servers):
     both = "SELECT FROM t WHERE id = 1; SELECT FROM t WHERE id = 2"
     run(servers.a, "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1), (2, 1)")

@@ -34,6 +34,7 @@ def await_sleep(observer, process: int) -> None:
     soon_gives(observer, f"SELECT wait_event FROM pg_stat_get_activity({process})", [("PgSleep",)])
 
 
+@pytest.mark.gate("ours")
 def test_every_server_shows_the_same_sessions(anywhere):
     pids = sorted((pid(session),) for session in anywhere.all)
     assert sorted(run(session, "SELECT pg_backend_pid()")[0] for session in anywhere.all) == pids
@@ -136,6 +137,7 @@ def test_an_operator_finds_and_ends_a_blocker(anywhere, held, wanted, kind, mode
     assert anywhere.everywhere("SELECT 1") == [(1,)]
 
 
+@pytest.mark.gate("ours")
 def test_a_waiting_migration_blocks_the_readers_behind_it(anywhere):
     run(anywhere.a, TABLE)
     run(anywhere.a, "BEGIN; TABLE t")
@@ -148,6 +150,7 @@ def test_a_waiting_migration_blocks_the_readers_behind_it(anywhere):
     assert ended(migration, read) == [-1, []]
 
 
+@pytest.mark.gate("ours")
 def test_more_locks_than_one_message_holds_show_once_each(anywhere):
     run(anywhere.b, "SELECT pg_advisory_lock_shared(n) FROM generate_series(1, 1200) n")
     counted = f"SELECT count(*), sum(objid::int) FROM pg_locks WHERE pid = {pid(anywhere.b)} AND locktype = 'advisory'"

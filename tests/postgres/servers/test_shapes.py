@@ -181,6 +181,21 @@ def count_trips(sessions: list[Any], shape: Shape, schema: str, count: int) -> i
     return trips
 
 
+@pytest.mark.gate(
+    "insert: three parents",
+    "copy: plain keys",
+    "upsert: values",
+    "update: from values",
+    "update: claimed jobs",
+    "delete: using a join",
+    "delete: a limited subquery",
+    "delete: two levels of cascades",
+    "merge: update or insert",
+    "lock: a list of ids",
+    "lock: free jobs",
+    "lookup: a join by a unique text column",
+    "read-ahead: inside an aggregate",
+)
 @pytest.mark.parametrize("name", SHAPES)
 def test_ten_times_the_rows_take_at_most_ten_more_round_trips(sessions, schemas, name):
     trips = {count: count_trips(sessions, SHAPES[name], schema, count) for count, schema in schemas.items()}
@@ -192,6 +207,7 @@ def test_ten_times_the_rows_take_at_most_ten_more_round_trips(sessions, schemas,
         assert 0 < trips[MANY] <= trips[FEW] + FURTHER_TRIPS_MAX
 
 
+@pytest.mark.gate("a correlated subquery")
 @pytest.mark.parametrize("name", ROW_BY_ROW)
 def test_a_shape_that_locks_row_by_row_has_postgresqls_outcome(sessions, name):
     shape = ROW_BY_ROW[name]

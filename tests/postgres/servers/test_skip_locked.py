@@ -30,6 +30,7 @@ def queue(anywhere):
     return anywhere
 
 
+@pytest.mark.gate("ours-id-taken0-107", "ours-rank-taken1-193")
 @pytest.mark.parametrize(
     ("order", "taken", "next_free"), [("id", [101, 103, 105], 107), ("rank", [199, 197, 195], 193)]
 )
@@ -42,6 +43,7 @@ def test_a_worker_takes_the_first_free_rows_and_locks_no_other(queue, order, tak
     assert free == sorted(set(range(101, 201)) - set(taken))
 
 
+@pytest.mark.gate("ours-ROLLBACK", "ours-COMMIT")
 @pytest.mark.parametrize("end", ["ROLLBACK", "COMMIT", "UPDATE jobs SET divisor = 2 WHERE id = 1; COMMIT"])
 def test_a_row_is_free_as_soon_as_its_holder_has_heard_of_its_end(queue, end):
     for _ in range(30):
@@ -53,6 +55,7 @@ def test_a_row_is_free_as_soon_as_its_holder_has_heard_of_its_end(queue, end):
         run(queue.b, "ROLLBACK")
 
 
+@pytest.mark.gate("ours")
 def test_a_condition_meets_no_row_beyond_the_limit(queue):
     run(queue.a, "UPDATE jobs SET divisor = 0 WHERE id = 12")
     run(queue.a, "BEGIN; SELECT FROM jobs WHERE id <= 10 FOR UPDATE")
@@ -60,6 +63,7 @@ def test_a_condition_meets_no_row_beyond_the_limit(queue):
     assert outcome(queue.b, take(condition="1 / divisor = 1")) == [(11,)]
 
 
+@pytest.mark.gate("ours")
 def test_a_condition_on_the_ctid_neither_skips_a_free_row_nor_locks_another(queue):
     first = "(SELECT ctid FROM jobs WHERE id = 1)"
     assert ids(queue.a, take(condition=f"id = 1 AND ctid = {first}")) == [1]
@@ -67,6 +71,7 @@ def test_a_condition_on_the_ctid_neither_skips_a_free_row_nor_locks_another(queu
     assert ids(queue.b, take()) == [1]
 
 
+@pytest.mark.gate("ours-1-id", "ours-7-id", "ours-7-rank")
 @pytest.mark.parametrize(("count", "order"), [(1, "id"), (7, "id"), (7, "rank")])
 def test_each_job_is_done_once(queue, count, order):
     def work(session) -> list[int]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from psycopg2.extensions import make_dsn
 from tests.postgres.tables.sessions import outcome, run
 
@@ -14,6 +15,7 @@ def imported(session, name, query="SELECT 1", begin=BEGIN):
     return result
 
 
+@pytest.mark.gate("ours")
 def test_every_server_reads_the_exporters_rows(anywhere):
     run(anywhere.a, "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1), (2, 2)")
     [(name,)] = run(anywhere.on(1), f"{BEGIN}; SELECT pg_export_snapshot()")
@@ -49,6 +51,7 @@ def test_another_server_shows_no_catalog_of_a_later_time(servers):
     assert (imported(servers.a, name, tables), imported(servers.a, name, "TABLE early")) == ("40001", [(1,)])
 
 
+@pytest.mark.gate
 def test_another_server_shows_no_large_object_of_a_later_time(servers):
     read = "SELECT encode(lo_get(77), 'escape')"
     run(servers.a, "SELECT lo_from_bytea(77, 'old')")

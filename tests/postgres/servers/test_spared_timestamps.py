@@ -27,6 +27,7 @@ def test_a_row_that_another_server_has_just_written_costs_only_its_lock(servers)
     assert servers.everywhere("SELECT n FROM t") == [(60,)]
 
 
+@pytest.mark.gate
 def test_own_rows_cost_no_request(servers):
     run(servers.a, f"{TABLE}; CREATE TABLE children (parent int REFERENCES t)")
     run(servers.b, f"BEGIN; {UPDATE}; INSERT INTO t VALUES (2); INSERT INTO children VALUES (1), (2)")
@@ -36,6 +37,7 @@ def test_own_rows_cost_no_request(servers):
     assert servers.everywhere("SELECT sum(n), (SELECT count(*) FROM children) FROM t") == [(6, 7)]
 
 
+@pytest.mark.gate("ours")
 def test_a_statement_that_waits_for_a_stronger_lock_on_its_own_row_keeps_its_moment(anywhere):
     run(
         anywhere.a,
@@ -52,6 +54,7 @@ def test_a_statement_that_waits_for_a_stronger_lock_on_its_own_row_keeps_its_mom
     assert anywhere.a.notices[-1] == "NOTICE:  sees 0\n"
 
 
+@pytest.mark.gate("ours-UPDATE", "ours-KEY SHARE")
 @pytest.mark.parametrize("mode", ["UPDATE", "KEY SHARE"])
 def test_a_lock_brings_the_long_value_that_another_server_has_just_written(anywhere, mode):
     run(anywhere.a, TABLE)

@@ -39,6 +39,7 @@ def test_a_serializable_scan_notices_a_phantom_in_any_bucket(servers, column):
         assert outcome(servers.a, "COMMIT") == "40001", row
 
 
+@pytest.mark.gate
 def test_a_cached_scan_sees_each_insert_of_another_server(servers):
     run(servers.a, f"{TABLE}; SET enable_seqscan = off")
     for row in range(40):
@@ -48,6 +49,7 @@ def test_a_cached_scan_sees_each_insert_of_another_server(servers):
         assert run(servers.a, "SELECT id FROM t ORDER BY n DESC LIMIT 3") == newest
 
 
+@pytest.mark.gate
 def test_other_servers_follow_a_rewrite_with_their_prepared_statements(servers):
     run(servers.a, f"{TABLE}; INSERT INTO t SELECT n, n, n FROM generate_series(1, 50) n")
     run(servers.b, "PREPARE find AS UPDATE t SET n = n + 1 WHERE id = 7 RETURNING n")
@@ -56,6 +58,7 @@ def test_other_servers_follow_a_rewrite_with_their_prepared_statements(servers):
         assert run(servers.b, "EXECUTE find") == [(8 + turn,)]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("relation", ["low_n_idx", "p", "p_n_idx"])
 def test_the_call_does_not_deadlock_with_a_transaction_that_reads_and_then_writes(servers, relation):
     run(

@@ -130,6 +130,7 @@ def misses(servers: Servers, schedule: Callable[[Servers, Any], Any]) -> Iterato
         yield (schedule(servers, reader) or run(reader, READ)) != run(servers.a, READ)
 
 
+@pytest.mark.gate("own_write", "row_lock", "table_lock")
 @pytest.mark.parametrize(
     "schedule",
     [own_write, row_lock, table_lock, released_table_lock, advisory_lock, notification, outside_call],
@@ -152,10 +153,12 @@ def secrets_shown(servers: Servers) -> Iterator[bool]:
         yield run(reader, "SELECT n FROM secrets") != []
 
 
+@pytest.mark.gate
 def test_a_new_privilege_shows_no_old_row(servers):
     assert not any(secrets_shown(servers))
 
 
+@pytest.mark.gate
 def test_policies_roles_and_rewrites_agree_with_the_rows(servers, reader):
     role = run(servers.a, "SELECT 'of_' || current_database()")[0][0]
     run(servers.a, f"CREATE ROLE {role}; GRANT {role} TO pg_monitor; GRANT SELECT ON t TO PUBLIC")
@@ -196,6 +199,7 @@ def misses_in_new_index(servers: Servers) -> Iterator[bool]:
         run(reader, "COMMIT")
 
 
+@pytest.mark.gate
 def test_a_stale_snapshot_finds_all_rows_beside_a_concurrent_index_build(servers):
     attempts = misses_in_new_index(servers)
     assert [next(attempts) for _ in range(2)] == [False] * 2
@@ -249,6 +253,7 @@ def test_a_server_asks_once_in_each_bound_for_all_its_sessions(any_reader, conne
     assert waits(*readers) - before <= 1 + (time.monotonic() - began) / bound_s
 
 
+@pytest.mark.gate
 def test_beside_local_writers_a_read_does_not_ask_the_oracle(servers, reader):
     """It does ask its own node. But only the oracle can tell it of the other server's later commit."""
     writer, turns, asked, began = servers.on(1), 60, 0, time.monotonic()
@@ -275,6 +280,7 @@ def test_a_stale_snapshot_never_serves_a_transaction_that_may_write(servers, rea
     )
 
 
+@pytest.mark.gate
 def test_a_cursor_and_an_importer_keep_the_stale_snapshot(servers, reader):
     run(reader, READ)
     run(servers.a, WRITE)

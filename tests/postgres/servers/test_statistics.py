@@ -40,6 +40,7 @@ def work(sessions, *counts):
         run(session, "SELECT pg_stat_force_next_flush()")
 
 
+@pytest.mark.gate("ours")
 def test_counts_are_sums_and_are_reset_everywhere(servers):
     run(servers.a, SETUP)
     work(servers.all, 5, 2, 0)
@@ -78,6 +79,7 @@ def test_times_combine_as_those_of_one_server(servers):
     assert others == pytest.approx([least + most, (least + most) / 2, (most - least) / 2], abs=1e-4)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("version", ["1.4", "1.8", "1.10", "1.11", "1.12"])
 def test_each_version_has_the_columns_of_the_library(version, url, connect):
     """With one server the sum is what the library itself shows."""

@@ -52,6 +52,7 @@ def least_cost(node, session, table, rows, goal):
     return least
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("is_split", [False, True])
 def test_only_order_entries_in_another_range_add_to_the_counts(all_serving, servers, is_split):
     node, session = all_serving.nodes[0], servers.a

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+import pytest
 from tests.postgres.indexes.twins import plan_of
 from tests.postgres.indexes.vectors import NO_TRAINER, install_vectors, nearest, recall
 from tests.postgres.servers.sessions import retried
@@ -46,6 +47,7 @@ def held_trainer(writer, holder) -> int:
     return pid
 
 
+@pytest.mark.gate
 def test_an_index_is_trained_when_it_fills_doubles_and_gets_other_vectors(url, connect):
     session = connect(url)
     install_vectors(session)

@@ -50,6 +50,7 @@ def test_ids_rise_and_all_servers_know_their_outcomes(anywhere):
     assert value(anywhere.c, f"SELECT txid_status({left})") == "aborted"
 
 
+@pytest.mark.gate
 def test_the_age_of_a_stored_id_is_the_same_on_all_servers(servers):
     first = value(servers.a, ASK)
     ages = f"SELECT age('{first}'::xid8::xid)"
@@ -59,6 +60,7 @@ def test_the_age_of_a_stored_id_is_the_same_on_all_servers(servers):
     assert value(servers.c, "SELECT age(pg_current_xact_id()::xid)") == 0
 
 
+@pytest.mark.gate
 def test_a_snapshot_names_exactly_the_rows_that_its_statement_sees(servers):
     run(servers.a, f"{TABLE}; CREATE TABLE outbox (writer bigint PRIMARY KEY DEFAULT txid_current())")
     loop = "DO 'BEGIN FOR n IN 1..20 LOOP {}; IF n % 5 = 0 THEN ROLLBACK; ELSE COMMIT; END IF; END LOOP; END'"
@@ -93,6 +95,7 @@ def test_xmin_waits_for_a_writer_that_has_not_asked(anywhere, mark, then):
     until(lambda: value(anywhere.c, XMIN) > noted)
 
 
+@pytest.mark.gate("ours")
 def test_a_serializable_reader_may_take_a_label(anywhere):
     run(anywhere.a, TABLE)
     run(anywhere.a, f"BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY; TABLE t; {ASK}")
@@ -100,6 +103,7 @@ def test_a_serializable_reader_may_take_a_label(anywhere):
     assert outcome(anywhere.a, "COMMIT") == -1
 
 
+@pytest.mark.gate("ours-updated", "ours-savepoint", "ours-rewritten")
 @pytest.mark.parametrize(
     ("before", "writes", "count"),
     [
@@ -122,6 +126,7 @@ def test_xmin_finds_the_rows_from_before_and_after_the_id(anywhere, before, writ
     assert value(anywhere.a, f"COMMIT; SELECT count(*) FROM t WHERE xmin = '{xid}'") == count
 
 
+@pytest.mark.gate("ours")
 def test_a_returned_xmin_stays_valid_although_a_trigger_asks_later(anywhere):
     run(
         anywhere.a,
@@ -134,6 +139,7 @@ def test_a_returned_xmin_stays_valid_although_a_trigger_asks_later(anywhere):
         ((version,),) = run(session, f"UPDATE t SET n = 1 WHERE xmin = '{version}' RETURNING xmin")
 
 
+@pytest.mark.gate("ours-txid_current() > 0", "ours-NEW.xmin = pg_current_xact_id()::xid")
 @pytest.mark.parametrize("audit", ["txid_current() > 0", "NEW.xmin = pg_current_xact_id()::xid"])
 def test_xmins_from_before_and_after_a_trigger_asks_stay_valid(anywhere, audit):
     """An ORM saves several objects in one transaction, and keeps the xmin of each."""
@@ -146,6 +152,7 @@ def test_xmins_from_before_and_after_a_trigger_asks_stay_valid(anywhere, audit):
     assert anywhere.everywhere("SELECT id, xmin FROM t ORDER BY id") == first[:1] + second + third
 
 
+@pytest.mark.gate
 def test_a_trigger_may_not_order_its_rows_xmin(servers):
     """History triggers look for it between a snapshot's bounds, and would take the wrong rows for their own."""
     run(servers.a, TABLE)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
 from tests.postgres.servers.sessions import ended, waiting
 from tests.postgres.tables.sessions import begun, run
 
 POLL = "DO 'BEGIN FOR i IN 1..100 LOOP PERFORM FROM t FOR UPDATE SKIP LOCKED; END LOOP; END'"
 
 
+@pytest.mark.gate("ours")
 def test_a_session_that_skips_locked_rows_has_no_blocker(anywhere):
     run(anywhere.a, "CREATE TABLE t AS SELECT 1 AS n")
     run(anywhere.a, "BEGIN; DELETE FROM t")
@@ -18,6 +20,7 @@ def test_a_session_that_skips_locked_rows_has_no_blocker(anywhere):
     assert (polling.result(), blockers) == (-1, [])
 
 
+@pytest.mark.gate("ours")
 def test_a_long_deadlock_timeout_spares_a_migration(anywhere):
     """With the server's setting, the migration would be the first to check, since it has waited longer."""
     migration, other = anywhere.b, anywhere.c

@@ -94,6 +94,7 @@ def test_a_switchover_and_the_way_back_lose_nothing(postgres_programs: Path, tmp
         insert_later_numbers(first, acknowledged)
 
 
+@pytest.mark.gate
 @pytest.mark.soak
 def test_a_lost_primary_is_replaced_and_fenced_when_it_returns(
     postgres_programs: Path, tmp_path: Path

@@ -58,10 +58,12 @@ def client_at(kind, ring: Ring, moment: str):
     return client
 
 
+@pytest.mark.gate
 def test_it_has_what_it_is_kept_for(sample):
     check_contents(sample)
 
 
+@pytest.mark.gate
 def test_the_stores_have_every_commit_whole_and_the_backup_restores(sample):
     kinds = (RingClient, LedClient, SqlClient)
     (sample / "target").copy(sample / "copy")
@@ -88,6 +90,7 @@ def test_the_stores_have_every_commit_whole_and_the_backup_restores(sample):
         assert ring.psql(ACCOUNTS) == BEFORE_THE_LARGE_COMMIT
 
 
+@pytest.mark.gate
 def test_the_change_log_restores(sample):
     with postgres_ring() as ring:
         answer(ouro_here("restore", TARGET, *home(ring), "--postgres", "--replace", "--json"))
@@ -98,6 +101,7 @@ def test_the_change_log_restores(sample):
         assert ring.psql(ACCOUNTS) == BEFORE_THE_LARGE_COMMIT
 
 
+@pytest.mark.gate
 def test_the_standby_follows_to_the_end_of_the_log_and_is_promoted(sample):
     with started_on(sample / "standby") as ring:
         assert ring.psql("SELECT pg_is_in_recovery()") == "t"

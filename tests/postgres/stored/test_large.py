@@ -59,6 +59,7 @@ def assert_whole(ring, plain_url: str) -> None:
             ring.psql(statement)
 
 
+@pytest.mark.gate
 def test_the_stores_have_the_committed_intents_and_not_the_open_ones(plain_url, tmp_path):
     with closing(unstarted_ring(nodes=3)) as ring:
         unpack(ARCHIVE, tmp_path)
@@ -72,6 +73,7 @@ def test_the_stores_have_the_committed_intents_and_not_the_open_ones(plain_url, 
         assert_whole(ring, plain_url)
 
 
+@pytest.mark.gate
 def test_the_backup_restores(plain_url, tmp_path):
     unpack(ARCHIVE, tmp_path)
     with postgres_ring() as ring:

@@ -45,6 +45,7 @@ def psql(ring):
     )
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("type_", KEYS)
 def test_keys_are_found_in_their_order_and_stay_unique(psql, type_):
     table, values = table_of(type_), KEYS[type_]
@@ -56,6 +57,7 @@ def test_keys_are_found_in_their_order_and_stay_unique(psql, type_):
         psql(f"INSERT INTO {table} VALUES ('{values[-1]}')")
 
 
+@pytest.mark.gate
 def test_rows_and_indexes_are_as_they_were(psql):
     assert (
         psql("SELECT id, length(story), rating FROM customers WHERE lower(email) = 'ann@example.org'")
@@ -67,6 +69,7 @@ def test_rows_and_indexes_are_as_they_were(psql):
         psql("DELETE FROM customers WHERE id = 2")
 
 
+@pytest.mark.gate
 def test_new_numbers_and_hidden_keys_meet_no_old_ones(psql):
     assert (
         psql("SELECT nextval('tickets') > 100", "INSERT INTO customers DEFAULT VALUES RETURNING id > 3")
@@ -78,10 +81,12 @@ def test_new_numbers_and_hidden_keys_meet_no_old_ones(psql):
     assert psql("CREATE TABLE fresh AS TABLE orders", "SELECT count(*) FROM fresh") == "3"
 
 
+@pytest.mark.gate
 def test_a_large_object_is_whole_and_can_be_deleted(psql):
     assert psql("SELECT lo_get(7) = repeat('logo', 1000)::bytea", "SELECT lo_unlink(7)") == "t\n1"
 
 
+@pytest.mark.gate
 def test_the_role_keeps_its_password_and_its_rights(psql):
     assert psql("SELECT rolpassword FROM pg_authid WHERE rolname = 'clerk'").startswith("SCRAM-SHA-256$")
     assert psql("SET ROLE clerk", "TABLE revenue") == "570"
@@ -89,6 +94,7 @@ def test_the_role_keeps_its_password_and_its_rights(psql):
         psql("SET ROLE clerk", "TABLE orders")
 
 
+@pytest.mark.gate
 def test_an_old_table_takes_a_large_value_and_keeps_it_under_new_keys(psql):
     read = "SELECT note = repeat('x', 4000000) FROM visits WHERE page = 'large'"
     added = "ALTER TABLE visits ADD note text STORAGE EXTERNAL, ADD id int"
@@ -101,6 +107,7 @@ def test_an_old_table_takes_a_large_value_and_keeps_it_under_new_keys(psql):
     )
 
 
+@pytest.mark.gate
 def test_an_old_table_needs_no_rewrite(ring, psql):
     def current():
         report = answer(ouro_here("status", *home(ring), "--json"))["postgres"]["old_format"]

@@ -49,6 +49,7 @@ def assert_whole(ring, url: str, plain_url: str) -> None:
         ring.psql("INSERT INTO items VALUES (0, 'a3')", url=url)
 
 
+@pytest.mark.gate
 def test_the_stores_serve_on_all_nodes(plain_url):
     with closing(unstarted_ring(nodes=3)) as ring:
         unpack(ARCHIVE, ring.folder)
@@ -64,6 +65,7 @@ def test_the_stores_serve_on_all_nodes(plain_url):
         assert ring.psql(FEED, url=urls[0]).splitlines() == [f"from server {n}" for n in range(6)]
 
 
+@pytest.mark.gate
 def test_the_backup_has_its_end_and_an_earlier_moment(plain_url, tmp_path):
     unpack(ARCHIVE, tmp_path)
     with postgres_ring() as ring:

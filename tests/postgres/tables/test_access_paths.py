@@ -19,6 +19,7 @@ def only_join(kind):
     return "; ".join(f"SET enable_{each} = {each == kind}" for each in ("nestloop", "hashjoin", "mergejoin"))
 
 
+@pytest.mark.gate
 def test_a_column_without_order_leaves_the_others_theirs(url, connect):
     one = connect(url)
     run(
@@ -40,6 +41,7 @@ def test_a_column_without_order_leaves_the_others_theirs(url, connect):
     assert above(200, {query: keys_read(one, query) for query in queries}) == {}
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("region", "index"), [("int", "ALTER TABLE t ADD PRIMARY KEY"), (LOCALE, "CREATE INDEX ON t")]
 )
@@ -60,6 +62,7 @@ def test_a_skip_scan_seeks_in_each_group(url, connect, region, index):
         assert keys_read(one, f"SELECT i FROM t WHERE {rest}") < 2500, rest
 
 
+@pytest.mark.gate
 def test_a_skip_scan_reads_small_groups_in_full_pages(url, connect):
     one = connect(url)
     run(
@@ -113,6 +116,7 @@ def test_brin_finds_rows_by_each_of_its_columns(url, connect):
     assert "no query will use it" in one.notices.pop()
 
 
+@pytest.mark.gate
 def test_brin_passes_the_entries_that_drift_has_left_over(url, connect):
     one = connect(url)
     function = "CREATE OR REPLACE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1 + {}; END'"
@@ -123,6 +127,7 @@ def test_brin_passes_the_entries_that_drift_has_left_over(url, connect):
     assert run(one, "DELETE FROM t WHERE f(i) > 0") == 9
 
 
+@pytest.mark.gate
 def test_brin_computes_no_entry_again_for_each_value_of_a_list(url, connect):
     one = connect(url)
     run(
@@ -147,6 +152,7 @@ def test_brin_searches_the_values_of_a_list_together(url, connect):
     assert run(one, "SELECT count(*) FROM t WHERE i < ANY ('{5, 9, 7}') OR i IN (8, 9)") == [(9,)]
 
 
+@pytest.mark.gate
 def test_partitions_share_their_requests(url, connect):
     one = connect(url)
     parts = (f"CREATE TABLE t{day} PARTITION OF t FOR VALUES IN ({day})" for day in range(40))
@@ -177,6 +183,7 @@ TRIGGER = """CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETU
 NEW_KEYS = ["email = lower(email)", "email = email", "id = -id", "token = gen_random_uuid()"]
 
 
+@pytest.mark.gate
 def test_an_update_of_unique_columns_locks_in_batches(url, connect):
     one = connect(url)
     run(one, USERS.format(150))
@@ -185,6 +192,7 @@ def test_an_update_of_unique_columns_locks_in_batches(url, connect):
     assert requests_of(one, "UPDATE t SET email = upper(email)") < 30
 
 
+@pytest.mark.gate
 def test_such_a_batch_takes_postgresqls_locks(url, plain_url):
     changes = [*NEW_KEYS, "email = coalesce(email, random()::text)", "(email, token) = (SELECT email, token)"]
     probe = "B> SELECT id FROM t FOR KEY SHARE SKIP LOCKED"
@@ -196,6 +204,7 @@ def test_such_a_batch_takes_postgresqls_locks(url, plain_url):
     assert_same(url, plain_url, "\n".join([USERS.format(9), *steps, TRIGGER, *steps]))
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("join", ["nestloop", "hashjoin"])
 def test_rows_that_a_plan_only_passes_go_to_no_file(tiny_url, connect, join):
     one = connect(tiny_url)

@@ -224,11 +224,13 @@ WRITING_SCRIPTS = {
 SCRIPTS = {"reads": READS, "unusual reads": UNUSUAL_READS, **WRITING_SCRIPTS}
 
 
+@pytest.mark.gate("reads", "unusual reads", "foreign keys")
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_batches_answer_and_wait_as_postgresql_does(tiny_url, plain_url, name):
     assert_same(tiny_url, plain_url, SCRIPTS[name])
 
 
+@pytest.mark.gate("foreign keys", "updated keys", "parents")
 @pytest.mark.parametrize("name", WRITING_SCRIPTS)
 def test_rows_of_one_batch_may_share_keys_and_refer_to_each_other(url, plain_url, name):
     assert_same(url, plain_url, SCRIPTS[name])
@@ -285,6 +287,7 @@ EARLY_LOCKS = {
 }
 
 
+@pytest.mark.gate("generated key", "generated input", "volatile key")
 @pytest.mark.parametrize("name", EARLY_LOCKS)
 def test_a_batch_holds_no_key_that_postgresql_leaves_free(url, plain_url, name):
     assert_same(url, plain_url, EARLY_LOCKS[name])
@@ -305,6 +308,7 @@ HIDDEN_ROWS = {
 }
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("name", HIDDEN_ROWS)
 def test_the_cache_does_not_tell_the_values_of_hidden_rows(url, connect, name):
     schema, statement = HIDDEN_ROWS[name]
@@ -316,6 +320,7 @@ def test_the_cache_does_not_tell_the_values_of_hidden_rows(url, connect, name):
     assert all(run(one, question.format(key))[0][0][0]["Store Requests"] for key in (95, 90, 100))
 
 
+@pytest.mark.gate
 def test_a_row_that_the_plan_leaves_out_sends_no_notice(url, connect):
     one = connect(url)
     run(one, f"{tables(12)}; SET enable_seqscan = off")
@@ -331,6 +336,7 @@ def test_wide_rows_leave_room_for_their_batch(url, connect):
     assert requests_of(one, f"SELECT n FROM unnest(ARRAY({rows})) j LEFT JOIN p ON id = (j->>0)::int") < 60
 
 
+@pytest.mark.gate
 def test_upserts_in_one_order_do_not_deadlock(url, connect):
     def upsert(connection, step):
         for first in range(0, 120, 6):
@@ -344,6 +350,7 @@ def test_upserts_in_one_order_do_not_deadlock(url, connect):
     assert run(sessions[0], "SELECT sum(n) FROM p") == [(20 * (24 + 12 + 8),)]
 
 
+@pytest.mark.gate
 def test_reads_ask_once_for_many_rows(url, connect):
     one = connect(url)
     run(

@@ -182,6 +182,7 @@ READS = (
 )
 
 
+@pytest.mark.gate
 def test_changes_and_migrations_under_savepoints_leave_the_same_rows(both):
     random = Random(1)
     both("""
@@ -203,6 +204,7 @@ def test_changes_and_migrations_under_savepoints_leave_the_same_rows(both):
         both(random.choice(["COMMIT", "COMMIT", "ROLLBACK"]))
 
 
+@pytest.mark.gate
 def test_cursors_scroll_over_stored_and_own_rows_and_miss_later_changes(both):
     random = Random(2)
     both("CREATE TABLE t (id int PRIMARY KEY, n int); CREATE INDEX ON t (n, id)")

@@ -64,6 +64,7 @@ def test_answers_are_postgresqls_and_no_chunk_is_left(request, plain_url, ours, 
     assert not any(one.error for one in assert_same(request.getfixturevalue(ours), plain_url, script))
 
 
+@pytest.mark.gate("url-EXTERNAL", "url-MAIN")
 @pytest.mark.parametrize("storage", ["EXTERNAL", "MAIN"])
 def test_many_values_together_may_pass_the_size_of_a_key(either_url, connect, storage):
     session, names = connect(either_url), [f"c{number}" for number in range(420)]
@@ -134,6 +135,7 @@ CATALOG_IS_WHOLE = (
 )
 
 
+@pytest.mark.gate
 def test_all_servers_get_huge_rows_of_the_catalog_and_none_leaves_chunks(all_serving, servers):
     run(servers.a, f"{NOISE}; {HUGE_CATALOG}")
     assert run(servers.b, CATALOG_IS_WHOLE) == [(True,)]

@@ -28,6 +28,7 @@ def after(pair: tuple[Any, Any], first: str, second: str, end: str = "COMMIT") -
     return waiting.result(TIMEOUT_S)
 
 
+@pytest.mark.gate
 def test_an_update_that_waited_builds_on_the_newer_row(pair):
     for total, where in enumerate(["id = 1", "mail = 'a'", "id + 0 = 1"], 1):
         update = f"UPDATE t SET n = n + 1 WHERE {where} RETURNING n"
@@ -68,6 +69,7 @@ def test_a_foreign_key_leaves_no_orphan_at_either_level(pair):
         assert after(pair, f"DELETE FROM child; {delete}", insert) == ("23503" if key == 1 else "40001")
 
 
+@pytest.mark.gate
 def test_workers_skip_each_others_rows_without_requests_and_only_while_they_are_held(pair):
     one, two = pair
     take = "SELECT id FROM t ORDER BY id LIMIT {} FOR UPDATE SKIP LOCKED".format
@@ -110,6 +112,7 @@ def test_a_worker_with_an_old_moment_meets_the_deletes_of_others_as_on_postgresq
     assert [step.error for step in assert_same(url, plain_url, OLD_WORKERS) if step.error] == ["40001"] * 2
 
 
+@pytest.mark.gate
 def test_a_worker_asks_for_no_row_that_another_has_deleted_since_its_moment(pair):
     one, two = pair
     take = "SELECT id FROM t ORDER BY id LIMIT {} FOR UPDATE SKIP LOCKED".format
@@ -139,6 +142,7 @@ def test_a_wait_can_be_avoided_or_ended_and_a_rollback_unlocks(pair):
     assert waiting.result(TIMEOUT_S) == 2
 
 
+@pytest.mark.gate
 def test_a_deadlock_of_a_row_and_a_table_ends_one_transaction(pair):
     one, two = pair
     run(one, "SET deadlock_timeout = 10; BEGIN; DELETE FROM t")
@@ -148,6 +152,7 @@ def test_a_deadlock_of_a_row_and_a_table_ends_one_transaction(pair):
     assert waiting.result(TIMEOUT_S) == 2
 
 
+@pytest.mark.gate
 def test_an_old_moment_never_reads_a_newer_index(pair):
     one, two = pair
     begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1"
@@ -166,6 +171,7 @@ def test_an_insert_never_hides_a_row_of_its_moment(pair):
     assert outcome(one, "INSERT INTO t VALUES (1, 'd')") == "40001"
 
 
+@pytest.mark.gate
 def test_a_cursor_shows_the_time_of_its_opening(pair):
     one, two = pair
     run(one, "BEGIN; DECLARE c CURSOR FOR SELECT n FROM t")
@@ -174,6 +180,7 @@ def test_a_cursor_shows_the_time_of_its_opening(pair):
     assert run(one, "UPDATE t SET n = n + 1 WHERE CURRENT OF c RETURNING id, n") == [(1, 6)]
 
 
+@pytest.mark.gate
 def test_an_error_after_the_commit_in_the_store_closes_the_connection(pair):
     one, two = pair
     run(one, "BEGIN; DELETE FROM t")

@@ -82,6 +82,7 @@ def test_a_duplicate_of_a_row_that_the_index_lacks_fails_the_build(either_url, c
     check_index(build.writer, key, "gate(id)")
 
 
+@pytest.mark.gate
 def test_missed_entries_are_repaired_in_batches(postgres_node, url, connect):
     build, rows = Build(url, connect, "", "u"), 2_000
     run(build.writer, f"INSERT INTO t SELECT -i, i % 300 FROM generate_series(1, {rows}) i")
@@ -92,6 +93,7 @@ def test_missed_entries_are_repaired_in_batches(postgres_node, url, connect):
     check_index(build.writer, "u", "gate(id)")
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("kind", ["", "UNIQUE"])
 def test_a_batch_of_repairs_waits_for_the_writer_of_one_of_its_rows(url, connect, kind):
     build = Build(url, connect, kind, "u")
@@ -105,6 +107,7 @@ def test_a_batch_of_repairs_waits_for_the_writer_of_one_of_its_rows(url, connect
     check_index(build.writer, "u", "gate(id)")
 
 
+@pytest.mark.gate
 def test_no_snapshot_from_before_the_repairs_searches_the_index(url, connect):
     build, exporter, importer = Build(url, connect, "", "u"), connect(url), connect(url)
     run(build.writer, "INSERT INTO t VALUES (200, 200)")

@@ -57,6 +57,7 @@ def scanned_rows(plan):
     return own + sum(map(scanned_rows, plan.get("Plans", [])))
 
 
+@pytest.mark.gate("url")
 def test_pieces_that_tile_the_pages_have_each_row_once(either_url, connect):
     one = connect(either_url)
     run(one, TABLES)
@@ -74,6 +75,7 @@ def test_pieces_that_tile_the_pages_have_each_row_once(either_url, connect):
     assert run(one, "SELECT count(*) FROM t a, t b WHERE a.ctid < b.ctid AND a.k < 7 AND b.k < 7") == [(15,)]
 
 
+@pytest.mark.gate
 def test_an_empty_piece_reads_no_row(url, connect):
     one = connect(url)
     run(one, TABLES)
@@ -100,6 +102,7 @@ def test_resuming_from_a_saved_ctid_is_refused(url, connect):
     assert outcome(one, f"DELETE FROM t WHERE ctid <= '{saved}'") == "0A000"
 
 
+@pytest.mark.gate
 def test_a_change_of_the_first_pages_is_refused(url, connect):
     one = connect(url)
     run(one, TABLES)
@@ -115,6 +118,7 @@ def test_a_change_of_the_first_pages_is_refused(url, connect):
     assert run(one, "DELETE FROM t WHERE ctid > '(0,0)'") == ROWS
 
 
+@pytest.mark.gate
 def test_a_loop_over_the_ctids_of_one_transaction_does_not_end_early(url, connect):
     one = connect(url)
     run(one, f"{TABLES}; BEGIN")

@@ -12,6 +12,7 @@ INSERT INTO files SELECT n, n, 'abc' FROM generate_series(1, 9) n
 ESCAPED = "SET bytea_output = escape"
 
 
+@pytest.mark.gate
 def test_entries_that_a_delete_has_missed_hold_no_key_and_find_no_row(url, plain_url):
     script = f"""{FILES}
 B> {ESCAPED}
@@ -62,6 +63,7 @@ SELECT v FROM t WHERE v = 1 AND {predicate}
     assert_same(url, plain_url, script)
 
 
+@pytest.mark.gate
 def test_a_row_outside_the_predicate_keeps_its_key(url, connect):
     one = connect(url)
     run(
@@ -73,6 +75,7 @@ def test_a_row_outside_the_predicate_keeps_its_key(url, connect):
     assert outcome(one, "INSERT INTO t VALUES (1, 'a') ON CONFLICT DO NOTHING") == "XX002"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("body", ["RETURN {}", "LANGUAGE plpgsql AS 'BEGIN RETURN {}; END'"])
 def test_a_row_with_only_an_outdated_entry_is_an_error(url, connect, body):
     one = connect(url)

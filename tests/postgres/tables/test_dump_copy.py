@@ -66,7 +66,7 @@ def copied(cursor, before, source):
         cursor.execute("ROLLBACK")
 
 
-@pytest.mark.slow
+@pytest.mark.gate
 def test_lines_and_refusals_are_those_of_postgresql(connect, url, plain_url):
     ours, plain = connect(url).cursor(), connect(plain_url).cursor()
     for cursor in (ours, plain):

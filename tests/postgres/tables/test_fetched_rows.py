@@ -40,6 +40,7 @@ def test_rows_behind_an_index_are_those_of_the_snapshot(request, plain_url, conn
     assert answers[0] == answers[1]
 
 
+@pytest.mark.gate
 def test_a_cursor_turns_among_sorted_rows_and_meets_wide_ones(tiny_url, plain_url, connect):
     """Runs of wide rows take far more memory than the narrow ones before them suggest."""
     moves = ["FORWARD 20", "BACKWARD 9", "FORWARD 150", "BACKWARD 30", "FORWARD ALL", "BACKWARD ALL"]
@@ -77,6 +78,7 @@ def test_only_a_whole_scan_of_scattered_rows_fetches_them_ahead(url, postgres_no
     assert counted_by(postgres_node.nodes[0], "postgres_keys_read") - before < 1_000
 
 
+@pytest.mark.gate
 def test_requests_grow_by_the_thousand_rows(url, connect):
     reader, writer = connect(url), connect(url)
     run(writer, TABLE.format(rows=4_500))

@@ -191,6 +191,11 @@ B> DELETE FROM stock""",
 }
 
 
+@pytest.mark.gate(
+    "a trigger knows its new row by the ctid",
+    "a trigger knows its old row by the ctid",
+    "a table is truncated after a load",
+)
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_a_script_ends_as_on_postgresql(url, tiny_url, plain_url, name):
     for ours in (url, tiny_url):
@@ -208,6 +213,7 @@ def test_nodes_have_assertions_and_the_tiny_one_sanitizers(postgres_node, tiny_n
         assert symbol in loaded_library(tiny_node)
 
 
+@pytest.mark.gate
 def test_a_scan_waits_for_a_row_only_after_its_checks(url, plain_url):
     script = """
 CREATE TABLE t (id int PRIMARY KEY, n int CHECK (n > 0))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from tests.postgres.differential.comparison import assert_same
 from tests.postgres.tables.sessions import requests_of, run
 
@@ -45,6 +46,7 @@ IRREVERSIBLE = {
 }
 
 
+@pytest.mark.gate
 def test_each_type_comes_back_as_it_was_written(url, connect):
     one = connect(url)
     run(one, f"{BY_INDEX}; {TYPES}; BEGIN")
@@ -91,10 +93,12 @@ SCRIPT = f"""
 """
 
 
+@pytest.mark.gate
 def test_index_only_scans_answer_as_postgresql_does(tiny_url, plain_url):
     assert not any(outcome.error for outcome in assert_same(tiny_url, plain_url, SCRIPT))
 
 
+@pytest.mark.gate
 def test_an_index_only_scan_reads_no_rows(url, connect):
     one = connect(url)
     run(one, "CREATE TABLE t AS SELECT i a, i b FROM generate_series(1, 100) i; CREATE INDEX ON t (a)")

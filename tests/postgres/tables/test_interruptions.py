@@ -33,6 +33,7 @@ def unanswered(ring: Ring, session: Any, statement: str, watcher: Any) -> Iterat
             ring.nodes[0].resume()
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("how", ["cancel", "terminate"])
 def test_a_commit_keeps_its_table_lock_until_its_outcome(postgres_node, url, connect, how):
     one, two = connect(url), connect(url)
@@ -61,6 +62,7 @@ def test_a_large_answer_that_comes_too_late_holds_up_nothing(postgres_node, url,
     assert run(one, "SELECT count(*) FROM t, log") == [(6,)]
 
 
+@pytest.mark.gate("url")
 def test_a_terminated_waiter_leaves_no_lock(either_url, connect):
     one, two = connect(either_url), connect(either_url)
     run(one, "CREATE TABLE t (id int PRIMARY KEY)")
@@ -107,6 +109,7 @@ def contend(session: Any, random: Random) -> int:
     return total
 
 
+@pytest.mark.gate("url")
 def test_contending_sessions_keep_sums_and_constraints(either_url, connect):
     one = connect(either_url)
     run(one, "CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE, n int); CREATE INDEX ON t (n)")

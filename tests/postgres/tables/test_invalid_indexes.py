@@ -116,6 +116,7 @@ class Writer:
         assert ours == plain
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(("definition", "key"), [("(u)", "u"), ("(abs(u)) WHERE u > 0", "abs(u)")])
 def test_writes_go_in_batches_in_each_phase_of_a_build(url, plain_url, connect, definition, key):
     writer = Writer([connect(url), connect(plain_url)])
@@ -128,6 +129,7 @@ def test_writes_go_in_batches_in_each_phase_of_a_build(url, plain_url, connect, 
     check_index(writer.sessions[0], key)
 
 
+@pytest.mark.gate
 def test_writes_go_in_batches_beside_reindex_and_drop(url, plain_url, connect):
     writer = Writer([connect(url), connect(plain_url)])
     for session in writer.sessions:

@@ -188,6 +188,7 @@ def test_flushed_writes_commit_together_with_ddl(busy):
     assert busy.everywhere("SELECT sum(added) FROM t") == [(600,)]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("length", [1, 1900])
 def test_the_feed_has_each_changed_row_once(url, connect, length):
     one = connect(url)
@@ -197,6 +198,7 @@ def test_the_feed_has_each_changed_row_once(url, connect, length):
     assert "".join(each[0] for each in changes(one)) == "B" + "U" * 200 + "C"
 
 
+@pytest.mark.gate
 def test_what_a_trigger_rolls_back_reaches_neither_terms_nor_feed(url, connect):
     one = connect(url)
     run(

@@ -38,6 +38,7 @@ def sums(count: int) -> list[tuple[int, int]]:
     return [(count, count * (count + 1) // 2)]
 
 
+@pytest.mark.gate
 def test_each_number_of_rows_around_the_tiny_bounds(tiny_url, connect):
     session = connect(tiny_url)
     run(session, "SET enable_seqscan = off; CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE)")
@@ -100,6 +101,7 @@ def test_a_failed_load_fails_its_copy_though_a_function_swallows_the_error(small
         assert outcome(session, "TABLE t") == "42P01"
 
 
+@pytest.mark.gate
 def test_a_large_copy_finds_a_stored_duplicate_wherever_it_lies(tiny_url, connect):
     session = connect(tiny_url)
     run(session, "CREATE TABLE t (id int PRIMARY KEY)")

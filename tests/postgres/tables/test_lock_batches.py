@@ -653,6 +653,7 @@ CASES = [(bounds, name) for bounds in ("url", "tiny_url") for name in SCRIPTS] +
 ]
 
 
+@pytest.mark.gate("url-modes", "url-waits", "tiny_url-skipping")
 @pytest.mark.parametrize(("bounds", "name"), CASES)
 def test_batches_hold_wait_and_fail_as_postgresql_does(request, plain_url, bounds, name):
     script = f"\n    {tables(20)}; {LOOPS}\n    {(SCRIPTS | WHOLE_BATCHES)[name]}"
@@ -698,6 +699,7 @@ FUNCTIONS = """CREATE FUNCTION same(k int) RETURNS int STABLE LANGUAGE plpgsql A
     CREATE FUNCTION lock_all() RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM FROM t FOR UPDATE; END'"""
 
 
+@pytest.mark.gate
 def test_no_common_plan_sends_a_request_for_each_row(url, connect):
     one = connect(url)
     run(one, f"{tables(COUNT)}; CREATE INDEX ON s (k); {FUNCTIONS}; {LOOPS}")
@@ -712,6 +714,7 @@ def test_no_common_plan_sends_a_request_for_each_row(url, connect):
     assert {name: count for name, count in requests.items() if count > 30} == {}
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     "statement",
     [
@@ -730,6 +733,7 @@ def test_a_few_held_and_many_deleted_rows_leave_the_others_in_batches(url, conne
     assert report["Store Requests"] < 40
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("order", ["id", "rank"])
 def test_held_jobs_cost_no_request_each(url, connect, order):
     one, holder = connect(url), connect(url)

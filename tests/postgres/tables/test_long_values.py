@@ -216,6 +216,7 @@ TAKERS = {
 }
 
 
+@pytest.mark.gate
 def test_a_function_keeps_an_undone_value_through_a_large_copy(tiny_url, plain_url):
     lines = [table(3), "CREATE FUNCTION first_a() RETURNS text RETURN (SELECT a FROM t WHERE id = 1)"]
     for take in TAKERS.values():
@@ -229,6 +230,7 @@ def test_a_function_keeps_an_undone_value_through_a_large_copy(tiny_url, plain_u
     assert not any(one.error for one in assert_same(tiny_url, plain_url, "\n".join(lines)))
 
 
+@pytest.mark.gate
 def test_a_variable_has_its_bytes_and_so_needs_no_history(url, connect):
     session = connect(url)
     run(session, table(1))
@@ -238,6 +240,7 @@ def test_a_variable_has_its_bytes_and_so_needs_no_history(url, connect):
 SHUFFLED = "SELECT md5(a), md5(b) FROM (TABLE t ORDER BY hashint4(n) OFFSET 0) s"
 
 
+@pytest.mark.gate
 def test_many_values_need_none_of_the_users_temporary_files(tiny_url, plain_url):
     limited = [f"SET temp_file_limit = {kilobytes}; {SHUFFLED}" for kilobytes in (0, 20, -1)]
     assert_same(tiny_url, plain_url, "\n".join([table(200), *limited]))
@@ -253,6 +256,7 @@ def test_values_come_in_batches_also_after_a_large_sort(url, connect):
     assert requests_of(session, SHUFFLED) < 1200
 
 
+@pytest.mark.gate("url-ANALYZE t", "url-REINDEX INDEX CONCURRENTLY slow")
 @pytest.mark.parametrize("statement", ["ANALYZE t", "REINDEX INDEX CONCURRENTLY slow"])
 def test_a_reader_without_a_plan_keeps_values_that_others_replace(either_url, connect, statement):
     reader, writer = connect(either_url), connect(either_url)

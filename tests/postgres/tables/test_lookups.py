@@ -93,6 +93,7 @@ def statements(count: int) -> dict[str, str]:
     }
 
 
+@pytest.mark.gate
 def test_lookups_ask_once_for_many_rows(url, connect):
     one = connect(url)
     run(one, f"{tables(200)}; ANALYZE p, t, s, m, q; {LOOPS}")
@@ -152,6 +153,7 @@ CROSSINGS = f"""
 SCRIPTS = {"results": RESULTS, "failures": FAILURES, "crossings": CROSSINGS}
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_lookups_answer_as_postgresql_does(tiny_url, plain_url, name):
     assert_same(tiny_url, plain_url, f"{tables(14)}; {LOOPS}\n{dedent(SCRIPTS[name]).strip()}\nRESET ROLE")
@@ -167,6 +169,7 @@ HIDING = {
 }
 
 
+@pytest.mark.gate("policy", "policy and where", "policy below a join")
 @pytest.mark.parametrize("name", HIDING)
 def test_no_key_of_a_hidden_row_is_fetched(url, connect, name):
     one = connect(url)

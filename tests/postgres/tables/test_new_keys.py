@@ -22,6 +22,7 @@ USES = {
 }
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(("first", "second"), [(ATTACH, ADD_KEY), (ADD_KEY, ATTACH)])
 def test_a_partition_gets_a_primary_key_only_after_its_checks_and_cursors(url, connect, first, second):
     one = connect(url)

@@ -36,6 +36,7 @@ SCRIPTS = {
 }
 
 
+@pytest.mark.gate("own duplicates", "a longer key's parent", "changes")
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_children_behave_as_on_postgresql(url, plain_url, name):
     own = [line.strip() for line in SCRIPTS[name].strip().splitlines()]
@@ -43,6 +44,7 @@ def test_children_behave_as_on_postgresql(url, plain_url, name):
     assert_same(url, plain_url, "\n".join(steps))
 
 
+@pytest.mark.gate("3")
 @pytest.mark.parametrize("children", [3, 12_000])
 def test_a_trigger_catches_errors_among_new_children(url, plain_url, children):
     steps = [
@@ -59,6 +61,7 @@ def test_a_trigger_catches_errors_among_new_children(url, plain_url, children):
     assert not any(one.error for one in assert_same(url, plain_url, "\n".join(steps)))
 
 
+@pytest.mark.gate
 def test_only_the_child_of_a_new_parent_needs_no_request(url, connect):
     one = connect(url)
     run(one, TABLES)

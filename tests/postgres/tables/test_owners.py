@@ -30,6 +30,7 @@ STATEMENTS = (
 )
 
 
+@pytest.mark.gate("url")
 def test_a_superusers_maintenance_lends_no_rights(either_url, connect):
     run(connect(either_url), TABLE)
     callers = {}
@@ -63,6 +64,7 @@ CREATE FUNCTION helper() RETURNS text RETURN 'another helper'
 """
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("caller", ["RESET ROLE", STRANGER], ids=["superuser", "stranger"])
 def test_searches_and_deletes_lend_no_rights_either_way(url, connect, caller):
     run(connect(url), TENANT)

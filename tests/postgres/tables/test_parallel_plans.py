@@ -126,6 +126,7 @@ def test_reports_give_postgresqls_answers(request, plain_url, connect, server, r
         session.close()
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("work_mem", ["4MB", "64kB"])
 def test_long_values_pass_between_processes(url, plain_url, connect, work_mem):
     ours, plain = connect(url), connect(plain_url)
@@ -140,6 +141,7 @@ def test_long_values_pass_between_processes(url, plain_url, connect, work_mem):
     assert run(ours, "SELECT count_of(body) FROM d WHERE id = 77") == [(1,)]
 
 
+@pytest.mark.gate
 def test_a_parallel_hash_join_fetches_no_long_value_that_it_doesnt_read(url, connect):
     session = connect(url)
     run(session, DOCUMENTS)
@@ -270,6 +272,7 @@ def test_an_error_or_a_timeout_in_the_workers_leaves_the_session_usable(sessions
     assert run(a, TOTAL) == [(100,)]
 
 
+@pytest.mark.gate
 def test_a_worker_refuses_an_advisory_lock_that_other_servers_would_not_see(servers):
     run(servers.a, ACCOUNTS)
     run(
@@ -333,6 +336,7 @@ def test_the_usual_settings_give_workers_only_to_large_reports(url, connect, row
     assert ("Gather" in str(run(session, f"EXPLAIN {query}"))) == is_parallel
 
 
+@pytest.mark.gate
 def test_all_processes_show_the_same_transactions_as_open(servers):
     """A reader of an outbox would skip the rows that only one of the processes takes for too new."""
     a, b, c = servers.all
@@ -345,6 +349,7 @@ def test_all_processes_show_the_same_transactions_as_open(servers):
     assert run(a, "SELECT pg_current_snapshot() FROM t") == of_leader * 100
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("query", "workers"),
     [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from tests.postgres.tables.sessions import run
 
 PLANS = {
@@ -13,6 +14,7 @@ PLANS = {
 }
 
 
+@pytest.mark.gate
 def test_plans_fit_the_store(url, connect):
     one = connect(url)
     run(one, "CREATE TYPE state AS ENUM ('new', 'done')")

@@ -82,6 +82,7 @@ def test_filters_give_postgresqls_rows_and_errors(server, request, plain_url):
     assert [each.error for each in outcomes if each.error] == ["22025", "2201B"]
 
 
+@pytest.mark.gate("url")
 def test_the_rejected_rows_are_counted(either_url, connect):
     one, read = connect(either_url), "SELECT pg_stat_get_xact_tuples_returned('t'::regclass)"
     run(one, "CREATE TABLE t AS SELECT i % 100 AS n FROM generate_series(1, 3000) i")

@@ -33,6 +33,7 @@ def next_jobs(count: int, order: str = "id") -> str:
     return f"id IN (SELECT id FROM t WHERE n = 0 ORDER BY {order} LIMIT {count} FOR UPDATE SKIP LOCKED)"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("plan", PLANS)
 def test_a_claim_sends_no_request_for_each_job(url, connect, plan):
     one, other = connect(url), connect(url)

@@ -62,6 +62,7 @@ def test_distant_keys_bring_few_rows_despite_a_popular_one(url, connect):
     assert report["Cache Hits"] < 15000
 
 
+@pytest.mark.gate
 def test_keys_that_the_cache_cannot_keep_are_read_ahead_only_once(url, connect):
     one = connect(url)
     run(one, f"{TABLE}; {refill(600)}")
@@ -113,6 +114,7 @@ CROSSINGS = f"""
 """
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("is_spread", [False, True])
 def test_lookups_answer_as_postgresql_does(tiny_url, plain_url, is_spread):
     script = f"SET ourodb.spread_new = {is_spread}; {TABLE}\n{dedent(CROSSINGS).strip()}"

@@ -1,5 +1,6 @@
 """TABLESAMPLE chooses the rows that PostgreSQL chooses of a table that was loaded in the order of its keys."""
 
+import pytest
 from tests.postgres.tables.sessions import run
 
 TABLE = """
@@ -8,6 +9,7 @@ TABLE = """
 """
 
 
+@pytest.mark.gate
 def test_samples_are_those_of_postgresql(url, plain_url, connect):
     ours, plain = connect(url), connect(plain_url)
     run(ours, TABLE)
@@ -20,6 +22,7 @@ def test_samples_are_those_of_postgresql(url, plain_url, connect):
         assert run(ours, samples) == run(plain, samples)
 
 
+@pytest.mark.gate
 def test_only_the_sample_is_locked(url, connect):
     one, other = connect(url), connect(url)
     run(one, f"{TABLE} LIMIT 100")

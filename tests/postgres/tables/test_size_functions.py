@@ -56,6 +56,7 @@ def test_sizes_follow_loads_truncate_and_drop(either_url, connect) -> None:
     assert value(database) - empty < 300_000
 
 
+@pytest.mark.gate("url")
 def test_other_kinds_of_relations_have_their_sizes(either_url, connect) -> None:
     one = connect(either_url)
     run(

@@ -119,6 +119,7 @@ def test_the_long_values_of_undone_storage_make_room(url, connect):
     assert run(one, "COMMIT; SELECT count(*) FROM t") == [(0,)]
 
 
+@pytest.mark.gate
 def test_a_rollback_undoes_a_copy_into_a_table_of_the_same_transaction(url, connect):
     one = connect(url)
     run(one, f"BEGIN; CREATE TABLE t {COLUMNS}; SAVEPOINT s")
@@ -166,6 +167,7 @@ def test_what_the_store_cannot_do_is_refused(url, connect):
     assert run(one, "DELETE FROM t WHERE ctid > (SELECT min(ctid) FROM t)") == 0
 
 
+@pytest.mark.gate
 def test_an_older_cursor_never_sees_a_later_build_or_load(url, connect):
     one = connect(url)
     run(one, "CREATE TABLE t (id int, u int, padding text STORAGE EXTERNAL)")

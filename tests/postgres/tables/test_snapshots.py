@@ -27,6 +27,7 @@ B> SELECT pg_advisory_unlock(7)
 SELECT look()"""
 
 
+@pytest.mark.gate("SELECT", "CREATE INDEX ON t (v)", "REINDEX TABLE t")
 @pytest.mark.parametrize(
     "change",
     [
@@ -52,6 +53,7 @@ def test_old_rows_that_no_longer_fit_their_table_are_refused(url, change):
     assert [one.error for one in play(url, script) if one.error] == ["40001"]
 
 
+@pytest.mark.gate
 def test_cursors_waiting_updates_and_repeatable_reads_keep_their_snapshots(url, plain_url):
     script = """BEGIN; DO $$ DECLARE c refcursor = 'c'; BEGIN OPEN c FOR SELECT look(); END $$
 B> UPDATE t SET v = v + 1; CREATE INDEX ON t (v)
@@ -70,6 +72,7 @@ UPDATE t SET v = 70 WHERE id = 1"""
     assert_same(url, plain_url, TABLE + script)
 
 
+@pytest.mark.gate
 def test_the_current_snapshot_names_exactly_the_rows_that_a_statement_sees(url, connect):
     reader = connect(url)
     run(reader, "CREATE TABLE outbox (writer xid8 PRIMARY KEY DEFAULT pg_current_xact_id())")

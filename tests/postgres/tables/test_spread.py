@@ -132,6 +132,7 @@ def test_the_newest_rows_cost_one_request_at_any_size(session):
     assert max(*small, *costs()) <= 2
 
 
+@pytest.mark.gate
 def test_the_planner_prefers_one_scan_to_many_searches_of_all_buckets(session):
     def searches(source: str) -> bool:
         return "Index Cond" in str(run(session, f"EXPLAIN SELECT t.* FROM {source}"))
@@ -146,6 +147,7 @@ def test_the_planner_prefers_one_scan_to_many_searches_of_all_buckets(session):
         assert (searches(source.format("id")), searches(source.format("n"))) == (True, False), source
 
 
+@pytest.mark.gate("VACUUM FULL t", "CLUSTER t USING by_n", "REINDEX TABLE t")
 @pytest.mark.parametrize(
     "rewrite",
     [
@@ -168,6 +170,7 @@ def test_a_rewrite_keeps_the_buckets(session, rewrite):
     assert run(session, "SELECT n FROM t WHERE id = 7") == [(7,)]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("name", ["by_n", "n" * 63])
 def test_a_concurrent_reindex_spreads_only_the_index_that_was(session, name):
     run(session, f"DROP INDEX by_n; CREATE INDEX {name} ON t (n); CREATE INDEX by_n_too ON t (n) WHERE n > 9")
@@ -176,6 +179,7 @@ def test_a_concurrent_reindex_spreads_only_the_index_that_was(session, name):
     assert (refuses_borders(session, name), refuses_borders(session, "by_n_too")) == (True, False)
 
 
+@pytest.mark.gate
 def test_a_rollback_undoes_it_and_the_way_back_lasts(session):
     run(
         session,
@@ -187,6 +191,7 @@ def test_a_rollback_undoes_it_and_the_way_back_lasts(session):
     assert (is_spread(session, "t"), refuses_borders(session, "by_n")) == (False, False)
 
 
+@pytest.mark.gate
 def test_partitions_and_materialized_views(session):
     run(
         session,

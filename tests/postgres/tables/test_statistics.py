@@ -66,6 +66,7 @@ def test_samples_find_one_large_tenant_among_many(url, postgres_node, connect) -
     assert cheaply("SELECT count(DISTINCT id) FROM t TABLESAMPLE system_rows (500)") == [(500,)]
 
 
+@pytest.mark.gate
 def test_a_sample_of_blocks_has_the_rows_of_its_snapshot(url, connect) -> None:
     one, other = connect(url), connect(url)
     run(one, f"{TABLE}; INSERT INTO t SELECT generate_series(1, 1100)")
@@ -75,6 +76,7 @@ def test_a_sample_of_blocks_has_the_rows_of_its_snapshot(url, connect) -> None:
     assert sorted(sampled) == [(number,) for number in range(2, 1102)]
 
 
+@pytest.mark.gate("url")
 def test_a_rescan_repeats_its_sample(either_url, connect) -> None:
     one = connect(either_url)
     run(one, f"CREATE EXTENSION tsm_system_rows; {TABLE}; INSERT INTO t SELECT generate_series(1, 5000)")

@@ -154,6 +154,7 @@ def test_errors_triggers_and_own_changes_leave_postgresqls_locks(request, plain_
     compare(request.getfixturevalue(bounds), plain_url, each_alone(*texts, shown=SHOWN))
 
 
+@pytest.mark.gate
 def test_a_wait_for_a_partition_holds_no_later_row(url, plain_url):
     insert = f"INSERT INTO q SELECT -k, k / 30, k FROM {SERIES} RETURNING {chained('q.r')}"
     compare(
@@ -167,6 +168,7 @@ def test_a_wait_for_a_partition_holds_no_later_row(url, plain_url):
     )
 
 
+@pytest.mark.gate("url-merge", "url-upsert")
 @pytest.mark.parametrize(
     "statement",
     [

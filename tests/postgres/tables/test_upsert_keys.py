@@ -74,11 +74,15 @@ SCRIPTS = {
 }
 
 
+@pytest.mark.gate(
+    "each partition has its own lock mode", "a held row of the first mode", "a held row of the second mode"
+)
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_upserts_answer_and_wait_as_postgresql_does(url, plain_url, name):
     assert_same(url, plain_url, SCRIPTS[name])
 
 
+@pytest.mark.gate
 def test_rows_are_routed_by_expressions_and_nulls_and_keyed_as_a_whole(url, plain_url, connect):
     schema = """CREATE TABLE t (id int, shop int) PARTITION BY LIST ((shop + 1));
         CREATE TABLE t0 PARTITION OF t (UNIQUE (id)) FOR VALUES IN (NULL);

@@ -94,6 +94,7 @@ def test_made_while_rows_are_written_and_a_node_dies(ring: Ring, place: str) -> 
     assert found(session, "SELECT id FROM by_weight") == list(range(20))
 
 
+@pytest.mark.smoke
 def test_looked_up_as_of_a_moment(ring: Ring) -> None:
     """Broken, a lookup in the past finds rows by what they have now."""
     ring.session.execute(f"CREATE KEYSPACE past WITH replication = {PLACES['leaders']}")

@@ -102,6 +102,7 @@ def lose(ring: Ring, index: int, keys: range) -> None:
     ring.machines[index].disk.content.apply([(DATA, stored_key(ring, key), None) for key in keys])
 
 
+@pytest.mark.smoke
 def test_a_bundle_takes_one_message_to_each_replica(rings: Any, bundled: Bundled) -> None:
     ring, keys = rings(3), Keys()
     pipeline = Pipeline(ring)
@@ -116,6 +117,7 @@ def test_a_bundle_takes_one_message_to_each_replica(rings: Any, bundled: Bundled
     assert sent == sorted([Verb.WRITE_ALL, Verb.READ_KEYS] * 2)
 
 
+@pytest.mark.smoke
 def test_replicas_that_lack_rows_get_them_before_the_responses(rings: Any, bundled: Bundled) -> None:
     ring, keys = rings(3), Keys()
     pipeline = Pipeline(ring)
@@ -135,6 +137,7 @@ def test_replicas_that_lack_rows_get_them_before_the_responses(rings: Any, bundl
     assert all(keys.are_on(ring, 0) + keys.are_on(ring, repaired))
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("asked", [0, 1])
 @pytest.mark.parametrize("where", ["k = ?", "k = ? AND c > 0"])
 def test_a_deletion_that_one_replica_has_missed_hides_its_bare_records(
@@ -158,6 +161,7 @@ def test_a_deletion_that_one_replica_has_missed_hides_its_bare_records(
     ring.let_in()
 
 
+@pytest.mark.smoke
 def test_requests_that_queue_form_whole_bundles(rings: Any, bundled: Bundled) -> None:
     pipeline = Pipeline(rings(3))
     reads = pipeline.start(SELECT, Keys().keys * (limits.REQUESTS_PER_PASS // COUNT + 2))
@@ -168,6 +172,7 @@ def test_requests_that_queue_form_whole_bundles(rings: Any, bundled: Bundled) ->
     )
 
 
+@pytest.mark.smoke
 def test_another_replica_stands_in_for_a_slow_one(rings: Any, bundled: Bundled) -> None:
     ring, keys = rings(3), Keys()
     pipeline = Pipeline(ring)
@@ -181,6 +186,7 @@ def test_another_replica_stands_in_for_a_slow_one(rings: Any, bundled: Bundled) 
     ring.run_for(0.1)
 
 
+@pytest.mark.smoke
 def test_each_request_times_out_and_each_mutation_is_hinted(rings: Any, bundled: Bundled) -> None:
     ring, keys = rings(3), Keys()
     pipeline = Pipeline(ring)
@@ -195,6 +201,7 @@ def test_each_request_times_out_and_each_mutation_is_hinted(rings: Any, bundled:
     assert ring.world.run_until(lambda: all(keys.are_on(ring, 1) + keys.are_on(ring, 2)), 20)
 
 
+@pytest.mark.smoke
 def test_a_dead_replica_gets_a_hint_of_each_mutation(bundled: Bundled) -> None:
     ring, keys = new_ring(3), Keys()
     ring.kill(2)
@@ -228,6 +235,7 @@ def catch_up(ring: Ring, pipeline: Pipeline, streams: list[int]) -> list[Any]:
     return pipeline.results(streams)
 
 
+@pytest.mark.smoke
 def test_a_coordinator_behind_a_schema_change_runs_each_request_anew(bundled: Bundled) -> None:
     ring, old, new = new_ring(3), Keys(), Keys()
     assert Pipeline(ring).run(INSERT, old.rows, Consistency.ALL) == WRITTEN
@@ -240,6 +248,7 @@ def test_a_coordinator_behind_a_schema_change_runs_each_request_anew(bundled: Bu
     assert Pipeline(ring).run(SELECT, new.keys) == new.found
 
 
+@pytest.mark.smoke
 def test_a_coordinator_behind_a_move_goes_to_the_new_replicas(bundled: Bundled) -> None:
     ring, old, new = settled_ring(4), Keys(32), Keys(32)
     ring.set_up(TABLE, factor=2)
@@ -256,6 +265,7 @@ def test_a_coordinator_behind_a_move_goes_to_the_new_replicas(bundled: Bundled) 
         assert [ring.here(index, "t", key) is not None for index in ring.replicas("t", key)] == [True] * 3
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("layout", [(1, False), (3, False), (1, True)])
 def test_cold_rows(rings: Any, layout: tuple[int, bool], monkeypatch: pytest.MonkeyPatch) -> None:
     ring, keys = rings(*layout), Keys()
@@ -278,6 +288,7 @@ def test_cold_rows(rings: Any, layout: tuple[int, bool], monkeypatch: pytest.Mon
     assert cold(SELECT, keys.keys + Keys().keys) == keys.found + [[]] * COUNT
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_a_damaged_row_fails_only_its_own_requests(
     rings: Any, nodes: int, monkeypatch: pytest.MonkeyPatch
@@ -302,6 +313,7 @@ def test_a_damaged_row_fails_only_its_own_requests(
     assert pipeline.run(SELECT, keys.keys[4:]) == [[[b"again"]]] * (COUNT - 4)
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_large_rows_wait_until_the_client_has_taken_some(
     rings: Any, nodes: int, monkeypatch: pytest.MonkeyPatch
@@ -326,6 +338,7 @@ def test_large_rows_wait_until_the_client_has_taken_some(
     assert pipeline.run(SELECT, keys.keys) == found[:4]
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("has_leaders", [False, True])
 def test_bundles_follow_the_size_of_their_rows(rings: Any, bundled: Bundled, has_leaders: bool) -> None:
     ring, keys = rings(3, has_leaders), Keys(16)
@@ -355,6 +368,7 @@ def test_bundles_follow_the_size_of_their_rows(rings: Any, bundled: Bundled, has
         assert any(all(read(pipeline, 10)) for _ in range(64))
 
 
+@pytest.mark.smoke
 def test_an_intent_holds_up_only_its_own_partition(rings: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     ring = rings(3, True)
     sides = [range(-COUNT, 0), Keys().all]
@@ -379,6 +393,7 @@ def test_an_intent_holds_up_only_its_own_partition(rings: Any, monkeypatch: pyte
     assert pipeline.results(reads) == [[[b"\2" if key == side[3] else b"\1"]] for key in side]
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("layout", [(1, False), (3, False), (1, True)])
 def test_metrics_and_the_audit_log_count_each_request_once(
     layout: tuple[int, bool], monkeypatch: pytest.MonkeyPatch
@@ -409,6 +424,7 @@ def test_metrics_and_the_audit_log_count_each_request_once(
     assert noted == [(INSERT, True)] * COUNT + [(SELECT, False)] * COUNT + [(SELECT, True)] * 2 * COUNT
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("layout", [(1, False), (3, False), (3, True)])
 def test_the_writes_of_a_table_and_level_share_a_bundle_and_keep_their_texts(
     layout: tuple[int, bool], bundled: Bundled, monkeypatch: pytest.MonkeyPatch
@@ -430,6 +446,7 @@ def test_the_writes_of_a_table_and_level_share_a_bundle_and_keep_their_texts(
     assert pipeline.run(SELECT, keys.keys) == [*keys.found[:-1], []]
 
 
+@pytest.mark.smoke
 def test_unprepared_statements_form_bundles_and_are_audited_with_their_own_texts(
     bundled: Bundled, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -458,6 +475,7 @@ def test_unprepared_statements_form_bundles_and_are_audited_with_their_own_texts
     assert set(run(selects, keys.found)) == {0, COUNT}
 
 
+@pytest.mark.smoke
 def test_a_query_that_is_declined_later_keeps_its_keyspace(bundled: Bundled) -> None:
     ring, keys = new_ring(3), Keys()
     ring.done(0, keyspace_cql("other", 3))
@@ -486,6 +504,7 @@ def test_a_query_that_is_declined_later_keeps_its_keyspace(bundled: Bundled) -> 
     assert pipeline.session.keyspace == "other"
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("layout", [(1, False), (3, False), (3, True)])
 def test_batches_of_one_partition_form_a_bundle(
     layout: tuple[int, bool], bundled: Bundled, monkeypatch: pytest.MonkeyPatch
@@ -530,6 +549,7 @@ def test_batches_of_one_partition_form_a_bundle(
     assert {type(error) for error in run(of_one_partition)[0]} == {Unauthorized}
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("layout", [(1, False), (3, False), (3, True)])
 def test_bundles_leave_no_garbage(rings: Any, layout: tuple[int, bool]) -> None:
     """As ``test_no_garbage`` has it for single requests."""
@@ -553,6 +573,7 @@ def test_bundles_leave_no_garbage(rings: Any, layout: tuple[int, bool]) -> None:
     assert min(left) < times // 3
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize(("nodes", "has_leaders"), [(1, False), (3, False), (3, True)])
 def test_full_disks_take_the_deletions_that_come_with_an_insert(nodes: int, has_leaders: bool) -> None:
     ring, delete = new_ring(nodes, has_leaders=has_leaders), "DELETE FROM ks.t WHERE k = ?"

@@ -81,6 +81,7 @@ def unavailable(attempt: Callable[[], object]) -> tuple[int, int]:
     return caught.value.required_replicas, caught.value.alive_replicas
 
 
+@pytest.mark.smoke("kill")
 @pytest.mark.parametrize("how", ["kill", "pause"])
 def test_one_of_three_is_left(frail_ring: Ring, session: Session, how: str) -> None:
     """It answers at ONE all the time; QUORUM is refused; what it took is everywhere once the others are back."""

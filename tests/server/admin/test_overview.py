@@ -62,6 +62,7 @@ def cluster() -> Cluster:
     return cluster
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("keyspace", KEYSPACES)
 def test_a_key_is_where_the_ring_shows_it(cluster: Cluster, keyspace: str) -> None:
     """And those nodes have it that the node itself would ask."""

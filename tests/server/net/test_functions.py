@@ -112,6 +112,7 @@ def test_messages_that_never_end(session: Session) -> None:
     still_works(session)
 
 
+@pytest.mark.smoke
 def test_files_and_network_are_out_of_reach(session: Session, tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("7")

@@ -59,6 +59,7 @@ def test_drivers_joins_and_commands_speak_it(secure: Ring, tmp_path: Path) -> No
     assert "speaks TLS" in refused(ouro("status", f"--admin={node.admin}", cwd=tmp_path))
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("port", ["port", "peer", "admin"])
 def test_nothing_is_told_without_it(secure: Ring, port: str) -> None:
     """Nor to somebody who trusts another authority, whom a peer's port trusts as little."""
@@ -79,6 +80,7 @@ def test_nothing_is_told_without_it(secure: Ring, port: str) -> None:
     assert answer.startswith(b"HTTP/1.1 403 ") if port == "admin" else answer[:1] in (b"", b"\x15")
 
 
+@pytest.mark.gate
 def test_whoever_another_authority_has_signed_is_no_node(secure: Ring, tmp_path: Path) -> None:
     make_authority(tmp_path, ["127.0.0.1"])
     node = secure.nodes[0]

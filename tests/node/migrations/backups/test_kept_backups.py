@@ -18,6 +18,7 @@ from ourodb.testing import cluster
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("number", [FORMAT, ENCRYPTED_FORMAT])
 def test_it_is_restored_whole_and_as_of_an_earlier_moment(number: int, tmp_path: Path) -> None:
     unpack(HERE / f"format-{number}.tar.xz", tmp_path)

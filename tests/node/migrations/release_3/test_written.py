@@ -57,6 +57,7 @@ def check_rows(node, *more):
         assert [(text, list(map(tuple, session.execute(text)))) for text, _ in expected] == expected
 
 
+@pytest.mark.smoke
 def test_the_store_opens_whole_and_its_follower_goes_on(written, own_node):
     (written / "data").rename(own_node.data)
     check_rows(own_node.start())
@@ -64,6 +65,7 @@ def test_the_store_opens_whole_and_its_follower_goes_on(written, own_node):
     assert followed(written) == {(name, number): "red" for name in KEYSPACES for number in (1, 3)}
 
 
+@pytest.mark.smoke
 def test_the_backup_is_restored_whole_and_as_of_a_moment(written, own_node):
     target, moment = str(written / "target"), (written / MOMENT).read_text()
     assert answer(ouro_here("backup", "verify", target, "--json"))["whole"]
@@ -73,6 +75,7 @@ def test_the_backup_is_restored_whole_and_as_of_a_moment(written, own_node):
     check_rows(own_node, ("SELECT * FROM then.accounts", [(1, 500)]), ("SELECT * FROM then.drafts", [(7,)]))
 
 
+@pytest.mark.smoke
 def test_the_snapshot_is_restored(written, own_node):
     snapshot, admin = written / "data" / "snapshots" / "kept", f"{own_node.host}:{own_node.admin_port}"
     own_node.start()

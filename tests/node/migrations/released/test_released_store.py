@@ -15,6 +15,7 @@ pytestmark = pytest.mark.slow
 HERE = Path(__file__).parent
 
 
+@pytest.mark.smoke
 def test_opens_whole(tmp_path: Path) -> None:
     data = tmp_path / "data"
     unpack(STORE, data)

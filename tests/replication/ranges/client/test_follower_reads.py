@@ -37,6 +37,7 @@ def test_the_nearest_copy_answers() -> None:
     assert decode_question(message[HEADER_BYTES:]).source == NEAREST
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("is_heard", [True, False], ids=["dies", "is silent"])
 def test_the_leader_answers_if_it_does_not(is_heard: bool) -> None:
     spread = Spread()
@@ -60,6 +61,7 @@ def test_the_leader_answers_if_it_does_not(is_heard: bool) -> None:
     assert spread.found(fetch, 2) == WHOLE
 
 
+@pytest.mark.smoke
 def test_the_smaller_side_of_a_broken_network_reads_on() -> None:
     spread = Spread()
     # Somebody there knew the rows before.
@@ -73,6 +75,7 @@ def test_the_smaller_side_of_a_broken_network_reads_on() -> None:
         spread.read(Consistency.QUORUM)
 
 
+@pytest.mark.smoke
 def test_the_one_replica_that_is_left_answers_though_it_led() -> None:
     """The node that asks takes it for the leader still, which it would ask above ONE, and only with a majority."""
     spread = Spread()

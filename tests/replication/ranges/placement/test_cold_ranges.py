@@ -27,6 +27,7 @@ def soon_cold(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MERGE_RETRY_MS", 1_000)
 
 
+@pytest.mark.smoke
 def test_token_ranges_on_different_nodes_merge_back_to_the_first_ones() -> None:
     bank = Bank(5)
     first = {one.id: (one.start, one.end) for one in bank.ranges}

@@ -115,6 +115,7 @@ def test_one_statement_moves_a_keyspace_and_many_spans_while_clients_write() -> 
         assert as_int(ring.done(1, f"SELECT v FROM ks.t WHERE k = {key}").rows[0][0]) == 3
 
 
+@pytest.mark.smoke
 def test_leaders_fall_back_along_the_list_and_return() -> None:
     pin = Pin(-inf, inf, {"dc1": 2, "dc2": 2, "dc3": 1}, ["dc1", "dc3"])
     ring = Distant(5, 3, pin)

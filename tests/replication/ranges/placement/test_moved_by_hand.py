@@ -33,6 +33,7 @@ def ask(spread: Spread, wish: dict[str, int | None]) -> Any:
     return told[0]
 
 
+@pytest.mark.smoke
 def test_a_copy_goes_where_it_is_sent() -> None:
     spread = Spread()
     before = spread.range.nodes
@@ -51,6 +52,7 @@ def test_a_copy_goes_where_it_is_sent() -> None:
     assert spread.found(spread.read(), 1) == WHOLE
 
 
+@pytest.mark.smoke
 def test_each_wrong_wish_has_its_answer() -> None:
     spread = Spread()
     giver, receiver = spread.node(spread.leader).peers.me, spread.node(spread.asked).peers.me
@@ -87,6 +89,7 @@ def test_each_wrong_wish_has_its_answer() -> None:
     assert refusal().endswith(f"are down, and most replicas of range {number} have to agree on a move")
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("end", ["killed", "cut off"])
 def test_a_copy_that_misses_its_vote_gets_it_though_nobody_uses_the_range(end: str) -> None:
     """The leader takes it for dead, and rests; and without a vote it never asks for one."""
@@ -118,6 +121,7 @@ def test_a_copy_that_misses_its_vote_gets_it_though_nobody_uses_the_range(end: s
         assert receiver in spread.group(new).voters
 
 
+@pytest.mark.smoke
 def test_a_copy_that_misses_who_votes_now_finds_the_new_leader() -> None:
     """Of those that it knows one rests, and the other has no copy any more."""
     spread = Spread()

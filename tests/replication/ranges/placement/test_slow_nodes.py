@@ -101,6 +101,7 @@ HARMS = {
 }
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("harm", HARMS)
 def test_a_slow_node_hands_over_until_it_is_well(harm: str) -> None:
     load = Load()

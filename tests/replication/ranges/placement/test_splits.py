@@ -51,6 +51,7 @@ def split_soon(patch: pytest.MonkeyPatch, past: int) -> None:
     patch.setattr(auto_split, "TICKS", 1)
 
 
+@pytest.mark.smoke
 def test_a_range_that_has_grown_is_split_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
     split_soon(monkeypatch, 256)
     led = Led("register")

@@ -83,6 +83,7 @@ def look(session: Session, over: threading.Event, wrong: list[str], looks: list[
                         wrong.append(f"{total} at {level}: {text}")
 
 
+@pytest.mark.smoke
 def test_the_total_is_right_in_every_reading(frail_ring: Ring) -> None:
     session = connect(frail_ring.nodes)
     bounds = [ACCOUNTS * part // RANGES for part in range(1, RANGES)]

@@ -79,6 +79,7 @@ def test_a_batch_does_not_wait_for_the_resolution_of_the_one_before() -> None:
         assert total(ring) == 0
 
 
+@pytest.mark.smoke
 def test_wide_transactions_and_transfers_on_the_same_rows_all_commit() -> None:
     ring = far_bank(3, 12)
     wanted = [range(12), range(12), range(2, 12), range(0, 12, 7), range(3, 12, 7), range(4, 6)]

@@ -38,6 +38,7 @@ def small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "COMPARED_ROWS_MAX", 3)
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("name", TABLES)
 def test_whatever_the_copies_hold_they_are_equal_afterwards(name: str, small_parts: None) -> None:
     ring = Ring(name)

@@ -21,6 +21,7 @@ ROWS = 500
 STALE_WRITES = 100
 
 
+@pytest.mark.smoke
 def test_rows_are_where_a_driver_looks_for_them(make_ring: Callable[..., Ring]) -> None:
     """With one copy of each row, the one that is read is the one that has moved; what left is deleted."""
     ring = make_ring(4)
