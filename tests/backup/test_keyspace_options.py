@@ -33,7 +33,7 @@ def with_postgres(centers: str, options: str):
 def steps_between(old, new, name: str):
     backup = Backup("1", "", 0, Cut(old.cluster_id, 0, b"", ()))
     point = RestorePoint(Selection(name, name, {}), SavedKeyspace(backup, 0, as_requested(old, name), old))
-    here = Settings(new.cluster_id, False, False, {name: alterable_options(as_requested(new, name))})
+    here = Settings(new.cluster_id, False, {name: alterable_options(as_requested(new, name))})
     return next_steps([point], here, RestoreOptions([]))
 
 

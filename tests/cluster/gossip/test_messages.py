@@ -8,7 +8,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.harness.draws import Draws
 
-from ourodb.base.limits import GOSSIP_BODY_BYTES_MAX, GOSSIP_DIGEST_NODES_MAX, GOSSIP_NUMBER_MAX
+from ourodb.base.limits import (
+    GOSSIP_BODY_BYTES_MAX,
+    GOSSIP_DIGEST_NODES_MAX,
+    GOSSIP_FIELDS_MAX,
+    GOSSIP_NUMBER_MAX,
+)
 from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.columns import Column, pack, unpack
 from ourodb.cluster.gossip.gossip import Gossip
@@ -87,7 +92,7 @@ def test_what_a_later_version_adds_is_skipped(message: Syn | Ack | Ack2) -> None
         Ack2(1, [Delta(2, -1, 0, 0, 4, {})]),
         Ack2(1, [Delta(2, GOSSIP_NUMBER_MAX + 1, 0, 0, 4, {})]),
         Ack2(1, [Delta(2, 1, 0, 0, 4, {"epoch": (1, "x" * 300)})]),
-        Ack2(1, [Delta(2, 1, 0, 0, 40, {f"f{number}": (1, 1) for number in range(40)})]),
+        Ack2(1, [Delta(2, 1, 0, 0, 99, {f"f{number}": (1, 1) for number in range(GOSSIP_FIELDS_MAX + 1)})]),
         Syn(1, 0, Delta(1, 1, 0, 1, 1, {}), Digest.of([])),
         Syn(1, -1, OWN, Digest.of([])),
     ],

@@ -18,6 +18,7 @@ from ourodb.sim.faults.paths import between
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.smoke
 def test_the_nearest_copy_answers() -> None:
     spread = Spread()
     node = spread.node(spread.asked)
