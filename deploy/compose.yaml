@@ -1,7 +1,7 @@
 # Three nodes that find each other by name, and all serve PostgreSQL at postgres:5432.
 # First make the secret that they share, and the password of the user postgres, once:
 #   printf 'OURO_SECRET=%s\nOURO_POSTGRES_PASSWORD=%s\n' $(openssl rand -hex 32) $(openssl rand -hex 16) > ouro.env
-# To restart or upgrade, take one node at a time, after `ouro ok-to-stop --wait`: see docs/operations/deploying.md.
+# To restart, take one node at a time, after `ouro ok-to-stop --wait`: see docs/operations/deploying.md.
 name: ouro
 
 # Further variables, such as those for TLS and for backups to s3://.

@@ -23,7 +23,6 @@ kind: Service
 metadata:
   name: ouro-postgres
 spec:
-  # While a node still runs 0.4.0, add "sessionAffinity: ClientIP": such a server passes no cancel on.
   selector: {app: ouro}
   ports:
     - {name: postgres, port: 5432}
@@ -47,7 +46,7 @@ spec:
   # A pod with an empty volume is ready only once the others run.
   podManagementPolicy: Parallel
   # Under that policy, a rolling update may delete a pod while another is down, and the cluster would lose its majority.
-  # So a change reaches a pod only when you delete it: see "Restart and upgrade" in docs/operations/deploying.md.
+  # So a change reaches a pod only when you delete it: see "Restart" in docs/operations/deploying.md.
   # The null is for an existing StatefulSet, which keeps the defaults of a rolling update, and would refuse this type.
   updateStrategy: {type: OnDelete, rollingUpdate: null}
   selector:

@@ -22,6 +22,6 @@ def traits_of(seed):
 
 @pytest.mark.slow
 def test_they_meet_all_that_two_hundred_seeds_meet():
-    lists = re.findall(r"^(?:QUICK_SEEDS|SEEDS_COMPARED|SEEDS_THOROUGH) \?= (.*)", MAKEFILE, re.MULTILINE)
+    lists = re.findall(r"^(?:QUICK_SEEDS|SEEDS_COMPARED|SEEDS_FURTHER) \?= (.*)", MAKEFILE, re.MULTILINE)
     met = {trait for text in lists for seed in seeds_of(text) for trait in traits_of(seed)}
     assert {trait: seed for seed in range(200, 0, -1) for trait in traits_of(seed) - met} == {}

@@ -1,4 +1,4 @@
-"""The messages of a transaction, while all nodes serve, and each brings a range and clients of its own.
+"""The messages of a transaction, when each node brings a range and clients of its own.
 
 If this fails, something goes from each seat to every node, and so costs more with each machine that is added. Some
 growth is by design: a client's own node leads one range in 6, but only one in 48.

@@ -243,7 +243,9 @@ def test_an_order_by_xmin_is_refused_and_equality_is_not(servers):
         "SELECT 1 UNION SELECT x FROM v ORDER BY 1",
         "WITH w AS (DELETE FROM v RETURNING x) SELECT greatest((SELECT x FROM w), 5)",
     ):
-        with pytest.raises(psycopg2.errors.FeatureNotSupported, match="ouro servers one"):
+        with pytest.raises(
+            psycopg2.errors.FeatureNotSupported, match="Add a column with DEFAULT pg_current_xact_id"
+        ):
             run(servers.a, query)
     for query in (
         "SELECT x FROM v WHERE x IN (5, 6) AND id > 5 ORDER BY id",

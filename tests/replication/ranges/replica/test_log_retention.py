@@ -127,7 +127,7 @@ def test_an_intent_that_was_saved_is_reported_to_the_eraser(
     assert any((by, family) == (store, DATA) and start <= key < end for by, family, start, end, _ in reports)
 
 
-@pytest.mark.parametrize("workload", ["transaction", "open-all"])
+@pytest.mark.parametrize("workload", ["transaction", "open"])
 def test_logs_that_age_all_the_time_break_no_simulation(
     monkeypatch: pytest.MonkeyPatch, workload: str
 ) -> None:

@@ -57,7 +57,7 @@ class SeatHeartbeat(msgspec.Struct, array_like=True, gc=False, tag=3):
 
 
 class SeatMessage(msgspec.Struct, array_like=True, gc=False, tag=4):
-    """A message from one seat's gateway to another's, while all nodes serve (``kv.messages.server_messages``)."""
+    """A message from one seat's gateway to another's (``kv.messages.server_messages``)."""
 
     sender: int
     recipient: int
