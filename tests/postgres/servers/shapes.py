@@ -498,11 +498,6 @@ UPDATES = {
         """WITH next AS (SELECT id FROM jobs WHERE state = 'ready' ORDER BY priority LIMIT {n} FOR UPDATE SKIP LOCKED)
         UPDATE jobs SET state = 'running' FROM next WHERE jobs.id = next.id RETURNING jobs.id""",
     ),
-    "rows that a join has locked": Shape(
-        "users orders",
-        """UPDATE users SET email = 'old.' || email FROM (SELECT u.id FROM users u JOIN orders o ON o.user_id = u.id
-        WHERE o.id <= {n} FOR NO KEY UPDATE OF u) locked WHERE users.id = locked.id""",
-    ),
 }
 DELETES = {
     "claimed jobs": Shape(
@@ -693,6 +688,11 @@ ROW_BY_ROW = {
         "comments",
         """UPDATE comments SET replies = 0 FROM (SELECT parent FROM comments WHERE id > {n} FOR UPDATE) locked
         WHERE id = locked.parent""",
+    ),
+    "an update of rows that a join has locked": Shape(
+        "users orders",
+        """UPDATE users SET email = 'old.' || email FROM (SELECT u.id FROM users u JOIN orders o ON o.user_id = u.id
+        WHERE o.id <= {n} FOR NO KEY UPDATE OF u) locked WHERE users.id = locked.id""",
     ),
     "an update where a locked row exists": Shape(
         "users orders",
