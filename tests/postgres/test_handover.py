@@ -138,7 +138,9 @@ def test_a_terminated_commit_lets_its_client_go_and_keeps_its_locks(
     client, other = psql(url), connect(url)
     run(other, "CREATE TABLE t (n int)")
     print("BEGIN; INSERT INTO t VALUES (1) RETURNING pg_backend_pid();", file=client.stdin, flush=True)
-    backend = f"pg_stat_get_activity({int(client.stdout.readline())})"
+    backend = f"pg_stat_get_activity({int(client.stdout.readline()) % 2**22})"
+    # The cluster's views would wait for the paused node.
+    run(other, "SET ourodb.local_views = on")
     postgres_node.nodes[0].pause()
     print("COMMIT;", file=client.stdin, flush=True)
     until(

@@ -15,6 +15,7 @@ from pathlib import Path
 import psycopg2
 import pytest
 from tests.postgres.rings import parent_of
+from tests.postgres.tables.sessions import system_pid
 
 from ourodb.client.local.process import started_at
 from ourodb.testing.process import RingError, until
@@ -69,7 +70,7 @@ def test_a_broken_server_starts_anew(
     cursor, other = connect(url).cursor(), connect(url)
     cursor.execute("BEGIN; INSERT INTO t VALUES (2)")
     old = Traces(postgres_node)
-    os.kill(other.get_backend_pid() if victim == "backend" else getattr(old, victim), number)
+    os.kill(system_pid(other) if victim == "backend" else getattr(old, victim), number)
     old.wait_until_gone()
     with pytest.raises(psycopg2.Error):
         cursor.execute("COMMIT")
@@ -149,7 +150,7 @@ def test_the_same_url_finds_the_next_server(
 ) -> None:
     postgres_cluster.psql(TABLE, url=cluster_url)
     # Such a backend wouldn't notice that its postmaster is gone.
-    os.kill(connect(cluster_url).get_backend_pid(), signal.SIGSTOP)
+    os.kill(system_pid(connect(cluster_url)), signal.SIGSTOP)
     old = Traces(postgres_cluster)
     getattr(old.node, fault)()
     old.wait_until_gone()

@@ -22,8 +22,9 @@ def postgres_report(node: Member) -> dict[str, Any]:
     more = {"sslmode": "require"} if config.tls_cert and config.tls == "required" else {}
     serving = [one for one in found if one.state == SERVING]
     text = "PostgreSQL doesn't serve"
-    if serving:
+    if len(found) > 1:
         more["load_balance_hosts"] = "random"
+    if serving:
         text = "PostgreSQL serves on " + ", ".join(f"node {one.id} at {one.address}" for one in serving)
         if config.durability == "periodic":
             text += f"; {NOT_DURABLE}"

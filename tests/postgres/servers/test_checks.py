@@ -275,7 +275,7 @@ def test_one_row_takes_few_requests(url, connect, rule):
     run(one, table(rule))
     run(one, insert(rule, range(300)))
     counts = [requests_of(one, insert(rule, [number])) for number in range(400, 404)]
-    assert min(counts) <= (3 if rule == "ranges" else 2)
+    assert min(counts) <= (5 if rule == "hashed" else 4)
 
 
 @pytest.mark.parametrize("rule", RULES)

@@ -65,6 +65,11 @@ def planned_rows(connection: Any, source: str) -> int:
     return report["Plan"]["Plan Rows"]
 
 
+def system_pid(connection: Any) -> int:
+    """The backend's id in the operating system. Clients see the server's number above it."""
+    return connection.get_backend_pid() % 2**22
+
+
 def begun(connection: Any, statement: str) -> Future[Any]:
     pool = ThreadPoolExecutor(1)
     future = pool.submit(outcome, connection, statement)

@@ -11,7 +11,7 @@ from random import Random
 from typing import Any
 
 import pytest
-from tests.postgres.tables.sessions import TIMEOUT_S, blocked, outcome, run
+from tests.postgres.tables.sessions import TIMEOUT_S, blocked, outcome, run, system_pid
 
 from ourodb.testing.process import until
 from ourodb.testing.ring import Ring
@@ -19,10 +19,12 @@ from ourodb.testing.ring import Ring
 
 @contextmanager
 def unanswered(ring: Ring, session: Any, statement: str, watcher: Any) -> Iterator[Future[Any]]:
-    """The node stands still, but not its PostgreSQL, and the statement waits for it."""
-    question = (
-        f"SELECT 1 FROM pg_stat_get_activity({session.get_backend_pid()}) WHERE wait_event = 'Extension'"
-    )
+    """The node stands still, but not its PostgreSQL, and the statement waits for it.
+
+    The cluster's views would wait for the node too, so the watcher gets the local ones.
+    """
+    run(watcher, "SET ourodb.local_views = on")
+    question = f"SELECT 1 FROM pg_stat_get_activity({system_pid(session)}) WHERE wait_event = 'Extension'"
     with ThreadPoolExecutor(1) as pool:
         ring.nodes[0].pause()
         try:
@@ -40,7 +42,7 @@ def test_a_commit_keeps_its_table_lock_until_its_outcome(postgres_node, url, con
     run(one, "CREATE TABLE t (n int)")
     run(one, "BEGIN; INSERT INTO t VALUES (1)")
     with unanswered(postgres_node, one, "COMMIT", two) as commit:
-        run(two, f"SELECT pg_{how}_backend({one.get_backend_pid()})")
+        run(two, f"SELECT pg_{how}_backend({system_pid(one)})")
         assert outcome(two, "SET LOCAL lock_timeout = 500; LOCK t IN SHARE MODE") == "55P03"
     assert how == "terminate" or commit.result() == -1
     assert run(two, "CREATE INDEX ON t (n); SELECT n FROM t WHERE n = 1") == [(1,)]
@@ -134,7 +136,7 @@ def test_a_scan_that_is_cancelled_within_its_answer_spoils_no_later_one(postgres
     total, node = "SELECT sum(n) FROM t", postgres_node.nodes[0]
     run(one, f"SET ourodb.use_cache = off; {total}")
     with unanswered(postgres_node, one, total, two) as late:
-        os.kill(one.get_backend_pid(), signal.SIGSTOP)
+        os.kill(system_pid(one), signal.SIGSTOP)
         try:
             # Meanwhile the node fills the socket with the first part of the answer.
             node.resume()
@@ -142,6 +144,6 @@ def test_a_scan_that_is_cancelled_within_its_answer_spoils_no_later_one(postgres
             node.pause()
             one.cancel()
         finally:
-            os.kill(one.get_backend_pid(), signal.SIGCONT)
+            os.kill(system_pid(one), signal.SIGCONT)
         assert late.result(TIMEOUT_S) == "57014"
     assert run(one, total) == [(2_001_000,)]

@@ -130,7 +130,7 @@ LONG = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 900) i)"
 CROSSINGS = f"""
     ALTER TABLE t ADD pad text, ADD later int DEFAULT 3, ADD twice int GENERATED ALWAYS AS (2 * k) STORED;
         UPDATE t SET pad = 'c' || k || ',' || {LONG} WHERE id > 2;
-        CREATE TEMP TABLE child (extra int) INHERITS (t); INSERT INTO child (id, k) SELECT -id, id FROM p
+        CREATE TABLE child (extra int) INHERITS (t); INSERT INTO child (id, k) SELECT -id, id FROM p
     UPDATE t SET v = 1 RETURNING id, (SELECT n FROM p WHERE code = split_part(pad, ',', 1))
     UPDATE t SET k = 15 - k RETURNING id, (SELECT n FROM p WHERE id = twice + later)
     UPDATE t SET v = (SELECT n FROM p WHERE code = replace(left(pad, 3), ',', '')) WHERE id > 0 RETURNING id, v
