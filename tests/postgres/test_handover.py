@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from tests.backup.commands import ouro_here
 from tests.postgres.rings import postgres_ring
-from tests.postgres.tables.sessions import TIMEOUT_S, outcome, run
+from tests.postgres.tables.sessions import TIMEOUT_S, run
 
 from ourodb.testing.process import until
 from ourodb.testing.ring import Ring, RingNode
@@ -136,7 +136,7 @@ def test_a_terminated_commit_lets_its_client_go_and_keeps_its_locks(
     postgres_node: Ring, url, connect, psql
 ) -> None:
     client, other = psql(url), connect(url)
-    run(other, "CREATE TABLE t (n int)")
+    [(table,)] = run(other, "CREATE TABLE t (n int); SELECT 't'::regclass::oid")
     print("BEGIN; INSERT INTO t VALUES (1) RETURNING pg_backend_pid();", file=client.stdin, flush=True)
     backend = f"pg_stat_get_activity({int(client.stdout.readline()) % 2**22})"
     # The cluster's views would wait for the paused node.
@@ -147,7 +147,7 @@ def test_a_terminated_commit_lets_its_client_go_and_keeps_its_locks(
         lambda: run(other, f"SELECT pg_terminate_backend(pid) FROM {backend} WHERE wait_event = 'Extension'")
     )
     assert "FATAL:  08007" in client.communicate(timeout=TIMEOUT_S)[1]
-    assert outcome(other, "LOCK t NOWAIT; SELECT") == "55P03"
+    assert run(other, f"SELECT mode FROM pg_locks WHERE relation = {table}") == [("RowExclusiveLock",)]
     postgres_node.nodes[0].resume()
     assert run(other, "LOCK t; TABLE t") == []
     until(lambda: not run(other, f"SELECT FROM {backend}"))

@@ -40,10 +40,11 @@ def unanswered(ring: Ring, session: Any, statement: str, watcher: Any) -> Iterat
 def test_a_commit_keeps_its_table_lock_until_its_outcome(postgres_node, url, connect, how):
     one, two = connect(url), connect(url)
     run(one, "CREATE TABLE t (n int)")
-    run(one, "BEGIN; INSERT INTO t VALUES (1)")
+    [(table,)] = run(one, "BEGIN; INSERT INTO t VALUES (1) RETURNING tableoid")
+    holders = f"SELECT pid FROM pg_locks WHERE relation = {table} AND mode = 'RowExclusiveLock'"
     with unanswered(postgres_node, one, "COMMIT", two) as commit:
         run(two, f"SELECT pg_{how}_backend({system_pid(one)})")
-        assert outcome(two, "SET LOCAL lock_timeout = 500; LOCK t IN SHARE MODE") == "55P03"
+        assert run(two, f"SELECT pg_sleep(0.5); {holders}") == [(system_pid(one),)]
     assert how == "terminate" or commit.result() == -1
     assert run(two, "CREATE INDEX ON t (n); SELECT n FROM t WHERE n = 1") == [(1,)]
 
