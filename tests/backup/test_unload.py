@@ -78,7 +78,7 @@ def moved(stores: list[Store], target: Rows, now: int, records_max: int) -> list
     sent = []
     for incarnation, table in FORGETFUL.items():
         scans = [records_of(store, incarnation) for store in stores]
-        for made in mutations_of(scans, table, records_max, 1, incarnation if table.is_counter else None):
+        for made in mutations_of(scans, table, records_max, 1):
             mutation, _ = decode_mutation(made.encode())
             assert len(mutation.writes) <= records_max + 1, "more than so many, and a header"
             mutation = arriving(mutation, target.known(incarnation), now)

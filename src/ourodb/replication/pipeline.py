@@ -92,10 +92,12 @@ class Cursors(Generic[Q]):
         """Return the reply to a request.
 
         Args:
+            turn: None for a single question outside a pipeline, which gets the bare answer.
             answer: given a question and the bytes of a chunk, returns the answer and the next question. If it raises,
                 the stream ends.
         """
-        assert turn is not None, "a pipeline has sent the request"
+        if turn is None:
+            return answer(question, limits.STREAM_CHUNK_BYTES_MAX)[0]
         key = node, turn.stream
         cursor = self._cursors.pop(key, None)
         if turn.is_first:

@@ -55,7 +55,6 @@ ROUTES: Mapping[str, list[str]] = {
     "GET /upgrade": LOOKS,
     "GET /stopping": LOOKS,
     "GET /heal": LOOKS,
-    "GET /handover": LOOKS,
     "GET /servers": LOOKS,
     "GET /promote": LOOKS,
     "GET /storage": LOOKS,

@@ -20,6 +20,8 @@ OLD, NEW, TOO_LONG = b"old", b"new", bytes(400)
 ROWS = {A: OLD, C: OLD}
 TABLE = space(1), space(2)
 CONFIRMED_US = 100_000
+DELETED_US = 10
+"""After that time a scan tidies a deleted key away."""
 
 
 def crowd(backend: Backend) -> None:
@@ -59,7 +61,9 @@ def neighbours_during_a_flight(writer: Backend, reader: Backend, _: Backend) -> 
 
 def neighbours_of_an_old_snapshot(writer: Backend, reader: Backend, _: Backend) -> None:
     reader.store.neighbours_status = OK
-    ask_for_neighbours(reader, finish(writer.commit({A: TOO_LONG})) - 1)
+    at_us = finish(writer.commit({A: TOO_LONG}))
+    finish(writer.get(key(1, in_space=2)))
+    ask_for_neighbours(reader, at_us - 1)
     finish(reader.get(A))
 
 
@@ -238,6 +242,7 @@ def eviction_of_a_later_row(writer: Backend, reader: Backend, _: Backend) -> Non
 def old_snapshot_after_tidying(writer: Backend, reader: Backend, _: Backend) -> None:
     finish(reader.scan(TABLE))
     at_us = finish(writer.commit({A: None, C: None}))
+    reader.store.now_us += DELETED_US
     finish(reader.scan(TABLE))
     finish(reader.scan(TABLE, moment=at_us - 1))
 
@@ -261,6 +266,7 @@ def commit_during_a_statement(writer: Backend, reader: Backend, _: Backend) -> N
 def seat_may_be_deposed(reader: Backend, *_: Backend) -> None:
     """Only a request would tell: that of the next statement, or of a long one."""
     store = reader.store
+    store.now_us += CONFIRMED_US
     finish(reader.get(A))
     reader.statement_us = store.now_us + 1
     for pause_us in (0, CONFIRMED_US):

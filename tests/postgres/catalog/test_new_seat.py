@@ -29,8 +29,8 @@ TEMPORARY_OBJECTS = """
     CREATE TEMP TABLE part PARTITION OF parts FOR VALUES WITH (MODULUS 1, REMAINDER 0);
     CREATE VIEW seen AS SELECT * FROM scratch;
     CREATE AGGREGATE pg_temp.total (int) (sfunc = int4pl, stype = int);
-    CREATE STATISTICS pairs ON id, note FROM scratch;
-    CREATE FUNCTION public.note_of(scratch) RETURNS text RETURN $1.note;
+    CREATE STATISTICS pg_temp.pairs ON id, note FROM scratch;
+    CREATE FUNCTION pg_temp.note_of(scratch) RETURNS text RETURN $1.note;
     COMMENT ON COLUMN scratch.id IS 'a comment';
     GRANT SELECT ON scratch TO clerk;
     INSERT INTO scratch (note) VALUES ('a'), ('b');

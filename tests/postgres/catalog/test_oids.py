@@ -25,11 +25,12 @@ def test_numbers_come_again_but_none_whose_keys_may_be_there(postgres_programs, 
     with postgres_ring() as ring:
         ring.psql("CREATE DATABASE gone", "DROP DATABASE gone")
         ring.psql(*map(TABLE.format, ["dropped", "kept", "late"]), "DROP TABLE dropped", "VACUUM FULL kept")
-        count_from(ring, 2**32 - 16_500)
+        # The last block before the end; a server leaves it after 4,096 numbers.
+        count_from(ring, 2**32 - 24_600)
         one = connect(ring.postgres_url())
         run(one, TABLE.format("high"))
         assert value(one, "SELECT 'high'::regclass::oid") > 2**31
-        run(one, BURN.format(200))
+        run(one, BURN.format(4200))
         run(one, "CREATE DATABASE fresh")
         assert 16_384 < value(one, "SELECT oid FROM pg_database WHERE datname = 'fresh'") < 20_000
         names = [f"low_{number}" for number in range(4)]

@@ -50,12 +50,13 @@ def test_each_way_to_a_number_outlasts_the_server(postgres_node, url, connect):
         else:
             rows(session, statement)
     rows(session, "CREATE SEQUENCE busy")
-    taking = "BEGIN; SELECT max(nextval('busy')) FROM generate_series(1, 5000)"
+    taking = "BEGIN; SELECT array_agg(nextval('busy')) FROM generate_series(1, 5000)"
     with ThreadPoolExecutor(4) as pool:
-        assert max(pool.map(value, [connect(url) for _ in range(4)], [taking] * 4)) == 20_000
+        taken = set().union(*pool.map(value, [connect(url) for _ in range(4)], [taking] * 4))
+    assert len(taken) == 20_000
     new_seat(postgres_node)
     session = connect(url)
-    assert value(session, "SELECT nextval('busy')") > 20_000
+    assert value(session, "SELECT nextval('busy')") > max(taken)
     for name, (_, _, lowest, highest) in CASES.items():
         assert lowest <= value(session, f"INSERT INTO {name} DEFAULT VALUES RETURNING id") <= highest, name
 

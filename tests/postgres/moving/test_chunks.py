@@ -81,7 +81,7 @@ def test_copy_and_verification_resume_at_their_chunks_on_all_servers(three_serve
 
     def counted_total(session, chunk):
         found = total(session, chunk)
-        if session.is_one_of_many:
+        if session.is_ourodb:
             servers.add(session.connection.info.host)
             count("verify", chunk, found[0])
         return found

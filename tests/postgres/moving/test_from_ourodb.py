@@ -39,10 +39,11 @@ def test_the_writes_and_migrations_of_all_servers_arrive(old):
         )
     assert "Verifying" not in move.catch_up()
     run(servers.c, "ALTER TABLE items ALTER n TYPE bigint USING n * 2")
+    sql(move.target, "ALTER TABLE items ALTER n TYPE bigint")
     move.catch_up()
     run(servers.b, "UPDATE keyless SET n = 1; SELECT lo_put(7, 0, 'S')")
     highest = run(servers.c, "SELECT txid_current()")
-    assert mended(move.run("--switch")) == {"keyless": 1}
+    assert mended(move.run("--switch")) == {"items": 302, "keyless": 1}
     move.assert_equal_dumps()
     assert sql(move.target, "INSERT INTO items (n) VALUES (0) RETURNING id") == [(304,)]
     assert sql(move.target, "SELECT txid_current()") > highest

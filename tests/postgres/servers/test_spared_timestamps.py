@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from concurrent.futures import wait
 
 import pytest
@@ -29,10 +30,13 @@ def test_a_row_that_another_server_has_just_written_costs_only_its_lock(servers)
 
 @pytest.mark.gate
 def test_own_rows_cost_no_request(servers):
+    """A statement confirms its server's seat again after each 100 ms (``moments.c``), as when the machine pauses it."""
     run(servers.a, f"{TABLE}; CREATE TABLE children (parent int REFERENCES t)")
     run(servers.b, f"BEGIN; {UPDATE}; INSERT INTO t VALUES (2); INSERT INTO children VALUES (1), (2)")
     statements = (UPDATE, "SELECT FROM t WHERE id = 2 FOR UPDATE", "INSERT INTO children VALUES (2)")
-    assert [min(requests(servers.b, each) for _ in range(5)) for each in statements] == [0, 0, 0]
+    for statement in statements * 5:
+        began = time.monotonic()
+        assert requests(servers.b, statement) <= (time.monotonic() - began) // 0.1
     run(servers.b, "COMMIT")
     assert servers.everywhere("SELECT sum(n), (SELECT count(*) FROM children) FROM t") == [(6, 7)]
 
