@@ -26,7 +26,13 @@ EXCEPTION WHEN disk_full THEN
     RAISE NOTICE 'swallowed';
     RETURN NULL;
 END $$;
-CREATE FUNCTION look() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM has_rows(); RETURN NULL; END'
+CREATE FUNCTION look() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    PERFORM FROM t;
+    RETURN NULL;
+EXCEPTION WHEN disk_full THEN
+    RAISE NOTICE 'swallowed';
+    RETURN NULL;
+END $$
 """
 READERS = (
     "CREATE TRIGGER look AFTER INSERT ON t EXECUTE FUNCTION look()",
@@ -59,8 +65,8 @@ def test_nodes_that_are_killed_amid_a_load_lose_nothing(connect):
         until(lambda: set(node.data.glob("*.sst")) - known, lambda: "the load gets no file", TIMEOUT_S)
 
     with postgres_ring(nodes=3) as ring, ThreadPoolExecutor(1) as pool:
-        seated, session = ring.wait_for_postgres(), connect(ring.postgres_url())
-        victim = next(node for node in ring.nodes if node is not seated)
+        seated, victim, _ = ring.nodes
+        session = connect(ring.postgres_url(node=0))
         loading = pool.submit(run, session, FILL.format("t", 150_000))
         await_file(victim)
         victim.kill()
