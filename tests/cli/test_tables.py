@@ -340,7 +340,10 @@ def test_status_says_what_becomes_of_a_node_that_is_down() -> None:
     shown = text(status.rendered(found | {"healing": {"is_paused": False, "nodes": []}}, 160))
     assert "heal" not in shown
     told = "node 3 at 10.0.0.3 has been down for 42 s; its ranges get new replicas in 558 s"
-    down = {"attention": [{"texts": [told], "remedy": ""}], "healing": {"is_paused": True, "nodes": [{"text": told}]}}
+    down = {
+        "attention": [{"texts": [told], "remedy": ""}],
+        "healing": {"is_paused": True, "nodes": [{"text": told}]},
+    }
     shown = text(status.rendered(found | down, 160))
     assert told in shown
     shown = text(status.rendered(found | {"healing": {"is_paused": True, "nodes": []}}, 160))

@@ -137,13 +137,12 @@ def test_a_new_cluster_replaces_a_lost_one(postgres_programs, tmp_path):
             )
         )
         assert "another cluster" in ouro_here(*backup).stderr
-        storage, servers, schedule = (
+        storage, schedule = (
             shlex.split(line) for line in printed.splitlines() if line.startswith("    ouro")
         )
         assert storage == ["ouro", "storage", "--history=10m"]
         assert schedule[3:] == ["--every", "1h", "--keep", "7d", "--take-over"]
         assert answer(ouro_here(*storage[1:], *home(new), "--json"))["history_s"] == 600
-        answer(ouro_here(*servers[1:], *home(new), "--json"))
         new.wait_for_postgres()
         new.psql("INSERT INTO notes VALUES (2, 'new')")
         answer(ouro_here(*schedule[1:], *home(new), "--json"))

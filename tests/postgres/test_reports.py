@@ -81,7 +81,7 @@ def test_another_node_names_tables_and_shows_the_load(postgres_cluster, cluster_
         page = node.status("/overview", {"keyspaces": True})
         return (
             any(each["requests_per_s"] for each in page["nodes"])
-            and page["postgres"].get("activity", {}).get("commits_per_s")
+            and any(each.get("commits_per_s") for each in page["postgres"].get("servers", ()))
             and "SELECT pg_sleep(?)" in [each["text"] for each in page["slow"]]
             and "by_v" in [each["name"] for each in page["relations"]]
         )
@@ -93,7 +93,7 @@ def test_another_node_names_tables_and_shows_the_load(postgres_cluster, cluster_
 @pytest.mark.skipif(PROGRAM is None, reason="no browser here (package chromium)")
 def test_the_page_shows_the_url_and_names_as_text(postgres_node, url, connect) -> None:
     run(connect(url), 'CREATE TABLE "<img src=x>" AS SELECT generate_series(1, 500)')
-    wanted = {"relations": "public.<img src=x>", "ranges": "public.<img src=x>", "activity": "Commits/s"}
+    wanted = {"relations": "public.<img src=x>", "ranges": "public.<img src=x>", "servers": "Commits/s"}
 
     async def look() -> None:
         async with Browser() as browser:

@@ -1,6 +1,6 @@
-"""A node watches its PostgreSQL, and another node takes over.
+"""A node watches its PostgreSQL, and the other nodes' servers go on without it.
 
-If this fails, clients find no server after a fault, find two, or a machine fills up with what dead servers have left.
+If this fails, clients find no server after a fault, get answers from a deposed one, or a machine fills up with what dead servers have left.
 """
 
 from __future__ import annotations
@@ -25,14 +25,16 @@ TABLE = "CREATE TABLE t (k int PRIMARY KEY); INSERT INTO t VALUES (1)"
 
 
 class Traces:
-    """The processes, the folder and the shared memory of the server that runs now."""
+    """The processes, the folder and the shared memory of the first node's server."""
 
     def __init__(self, ring: Ring) -> None:
         self.node = ring.wait_for_postgres()
         self.postmaster = self.node.postgres_pid
         self.watchdog = parent_of(self.postmaster)
-        self.backends = list(map(int, ring.psql("SELECT pid FROM pg_stat_activity").split()))
-        self.folder = Path(ring.psql("SHOW config_file")).parent
+        url = ring.postgres_url(node=self.node.number)
+        pids = ring.psql("SET ourodb.local_views = on", "SELECT pid FROM pg_stat_activity", url=url)
+        self.backends = list(map(int, pids.split()))
+        self.folder = Path(ring.psql("SHOW config_file", url=url)).parent
         assert "shared memory" in self.left()
 
     def left(self) -> list[object]:
@@ -45,6 +47,10 @@ class Traces:
 
     def wait_until_gone(self) -> None:
         until(lambda: not self.left(), lambda: f"the old server has left {self.left()}")
+
+
+def on_first_node(ring: Ring, url: str) -> str:
+    return ring.postgres_url(url.partition("?")[0].rpartition("/")[2], node=0)
 
 
 def metrics_of(node: RingNode) -> list[str]:
@@ -130,17 +136,14 @@ def test_a_node_that_cannot_start_it_says_why_and_tries_again(postgres_node: Rin
     assert "start PostgreSQL" not in str(node.status()["attention"])
 
 
-def test_every_node_reports_the_server(postgres_cluster: Ring) -> None:
-    serving = postgres_cluster.wait_for_postgres()
-
+def test_every_node_reports_the_servers(postgres_cluster: Ring) -> None:
     def states(node: RingNode) -> list[str]:
         return [one["state"] for one in node.status()["postgres"]["candidates"]]
 
-    expected = ["serving" if node is serving else "standby" for node in postgres_cluster.nodes]
-    until(lambda: all(states(node) == expected for node in postgres_cluster.nodes))
+    until(lambda: all(states(node) == ["serving"] * 3 for node in postgres_cluster.nodes))
     for node in postgres_cluster.nodes:
         assert node.status("/overview")["postgres"]["url"] == postgres_cluster.postgres_url()
-        lines = {f"ouro_postgres_serving {float(node is serving)}", "ouro_postgres_candidates 3.0"}
+        lines = {"ouro_postgres_serving 1.0", "ouro_postgres_candidates 3.0"}
         assert lines <= set(metrics_of(node))
 
 
@@ -150,7 +153,7 @@ def test_the_same_url_finds_the_next_server(
 ) -> None:
     postgres_cluster.psql(TABLE, url=cluster_url)
     # Such a backend wouldn't notice that its postmaster is gone.
-    os.kill(system_pid(connect(cluster_url)), signal.SIGSTOP)
+    os.kill(system_pid(connect(on_first_node(postgres_cluster, cluster_url))), signal.SIGSTOP)
     old = Traces(postgres_cluster)
     getattr(old.node, fault)()
     old.wait_until_gone()
@@ -161,7 +164,7 @@ def test_the_same_url_finds_the_next_server(
 def test_a_server_that_is_cut_off_is_fenced(postgres_cluster: Ring, cluster_url: str, connect) -> None:
     ring = postgres_cluster
     ring.psql(TABLE, url=cluster_url)
-    writer, reader = connect(cluster_url).cursor(), connect(cluster_url).cursor()
+    writer, reader = (connect(on_first_node(ring, cluster_url)).cursor() for _ in range(2))
     writer.execute("BEGIN; INSERT INTO t VALUES (10)")
     old = Traces(ring)
     others = [node for node in ring.nodes if node is not old.node]

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
 import socket
+from contextlib import suppress
 from dataclasses import replace
 
 import pytest
@@ -56,12 +59,18 @@ def test_servers_all_names_the_node_that_does_not_serve(postgres_programs, monke
         done = ouro_here("servers", *words, f"--data={ring.nodes[0].data}")
         return done.returncode, " ".join((done.stdout + done.stderr).split())
 
+    def take_port():
+        with suppress(OSError):
+            return socket.create_server((ring.nodes[2].address, ring.postgres_port))
+
     monkeypatch.setattr("ourodb.cli.servers.GRACE_SECONDS", 0)
     with postgres_ring(nodes=3) as ring:
         until(lambda: len(ring.nodes[0].status()["postgres"]["candidates"]) == 3)
-        ring.nodes[2].stop()
-        with socket.create_server((ring.nodes[2].address, ring.postgres_port)):
-            ring.nodes[2].start()
+        postmaster = ring.nodes[2].postgres_pid
+        ring.nodes[2].pause()
+        os.kill(postmaster, signal.SIGQUIT)
+        with until(take_port):
+            ring.nodes[2].resume()
             until(lambda: ring.nodes[2].status()["postgres"]["failed_starts"])
             code, said = ouro("all")
         assert (code, "on node 1, node 2; node 3 couldn't start PostgreSQL: " in said) == (1, True), said

@@ -74,16 +74,17 @@ def test_many_values_together_may_pass_the_size_of_a_key(either_url, connect, st
 
 
 def test_only_the_needed_chunks_travel(url, connect):
+    """One request of each statement is for its timestamp."""
     session = connect(url)
     run(session, table(4_500_000))
     run(session, "SET ourodb.use_cache = off")
     assert requests_of(session, "SELECT md5(a) FROM t WHERE id = 1") >= 1 + 4_500_000 // 512_000 - 2
-    assert requests_of(session, "SELECT substr(a, 100, 20) FROM t WHERE id = 1") <= 2
+    assert requests_of(session, "SELECT substr(a, 100, 20) FROM t WHERE id = 1") <= 3
     run(
         session,
         "CREATE TABLE blobs (content bytea STORAGE EXTERNAL); INSERT INTO blobs SELECT a::bytea FROM t",
     )
-    assert requests_of(session, "SELECT substr(content, 4000000, 50000) FROM blobs") <= 3
+    assert requests_of(session, "SELECT substr(content, 4000000, 50000) FROM blobs") <= 4
     run(session, "BEGIN")
     [(before,)] = run(session, "SELECT pg_relation_size('t')")
     assert requests_of(session, "UPDATE t SET n = 1") <= 3
