@@ -15,7 +15,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.harness.released import RELEASE_3, sources
+from tests.harness.released import RELEASE_3, RELEASE_7, sources
 from tests.manual.terminal import Terminal
 
 from ourodb.cli.demo.sql_shop import TOUR
@@ -83,6 +83,13 @@ def test_an_upgrade_is_not_begun_unasked(run: Run, tmp_path: Path) -> None:
     run(f"PYTHONPATH={sources(tmp_path / 'released', RELEASE_3)} python -m ourodb.cli up --nodes 1")
     assert "a restart would upgrade" in run("ouro up --postgres", 2)
     assert run("(ouro down; ouro up --postgres) >/dev/null 2>&1; ouro psql -Atc 'SELECT 7'") == "7\n"
+
+
+def test_up_names_the_older_node_that_still_runs(run: Run, tmp_path: Path) -> None:
+    old = f"PYTHONPATH={sources(tmp_path / 'released', RELEASE_7)} python -m ourodb.cli"
+    run(f"{old} up && {old} down --node 1 && {old} down --node 2")
+    assert "earlier release: stop node" in " ".join(run("timeout 60 ouro up", 1).split())
+    run("ouro down --node 3 && ouro up")
 
 
 def test_psql_gets_its_files_from_a_python_of_conda_forge(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -108,5 +108,5 @@ def causes(report: Mapping[str, Any]) -> str:
 
 def _format_report(report: Mapping[str, Any]) -> str:
     nodes = ", ".join(f"node {node}" for node in report["serving"]) or "no node yet"
-    text = f"All nodes are to serve PostgreSQL. It serves on {nodes}"
+    text = f"PostgreSQL serves on {nodes}"
     return f"{text}; {causes(report)}" if report["missing"] else text

@@ -376,7 +376,6 @@ def _next_options(folder: Path, remembered: Sequence[str], asked: Asked) -> tupl
         remembered = [option for option in remembered if option not in own_tls(folder)]
     if "--postgres-servers=one" in remembered:
         # Nodes refuse that option, and would leave the ring down.
-        say(f"The ring has run with --postgres-servers one, but {NO_SINGLE_SERVER}.", sys.stderr)
         remembered = merged(remembered, ["--postgres-servers=all"])
     options = merged(remembered, asked.options, asked.forget)
     if asked.postgres_port or (asked.postgres and not config_of(options).postgres):
@@ -396,6 +395,8 @@ def bring_up(ring: LocalRing, *, force: bool = False) -> None:
     absent = [node for node in ring.nodes if ring.pid(node) is None]
     _check_ports(ring, absent)
     before = layout.load(ring.folder) if layout.is_there(ring.folder) else None
+    if before is not None and "--postgres-servers=one" in before.options:
+        say(f"The ring has run with --postgres-servers one, but {NO_SINGLE_SERVER}.", sys.stderr)
     had_secret = (ring.folder / layout.SECRET).exists()
     ring.plan = ring.plan.after(before)
     ring.prepare()
@@ -435,9 +436,14 @@ def _wait(ring: LocalRing, started: Sequence[NodePlan]) -> None:
     steps: set[tuple[str, str]] = set()
     with Live(_progress(ring, missing), console=console(), transient=True, refresh_per_second=10) as live:
         while True:
-            missing = disagreement(ring.nodes, look(ring.nodes))
+            reports = look(ring.nodes)
+            missing = disagreement(ring.nodes, reports)
             if not missing:
                 return
+            for node in ring.nodes:
+                # Only the user can stop them, and `ouro down` can't run beside this command.
+                if (reports[node.name] or {}).get("older_nodes"):
+                    raise UpError(f"{ring.called(node)} {missing[node.name]}")
             if not steps >= missing.items():
                 # A slow machine is waited for as long as a node gets further.
                 steps |= missing.items()

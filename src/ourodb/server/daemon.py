@@ -624,9 +624,11 @@ class Daemon:
         ):
             report["postgres"]["connections"] = len(socket.connections)
         waits = self.member.reason_to_wait()
+        older = list(self.member.foundation.peer_admission.too_old) if waits else []
         return {
             **report,
             "waits": waits,
+            "older_nodes": older,
             "warnings": [
                 *([f"node {self.node.peers.me} serves no clients: it {waits}"] if waits else []),
                 *report["warnings"],
@@ -637,7 +639,8 @@ class Daemon:
                 *security.login_warnings(self.config, self.member),
                 *self.guard.warnings(),
             ],
-            "attention": self.overview.attention(),
+            # Nodes of an older release seem to be down, and the remedy for that would be to start them.
+            "attention": [] if older else self.overview.attention(),
             "healing": healing_report(self.member),
             "version": __version__,
             "cores": readiness.core_ids(),

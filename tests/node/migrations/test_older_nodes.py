@@ -5,7 +5,10 @@ If this fails, two releases write to one cluster, or a hold promises a rollback 
 
 from __future__ import annotations
 
+import json
 import socket
+from urllib.error import HTTPError
+from urllib.request import ProxyHandler, build_opener
 
 import pytest
 from tests.harness.nodes import NodeProcess, crashes_in
@@ -51,7 +54,12 @@ def assert_waits_for(node, older) -> None:
 
     until(lambda: node.check_alive() or READY in node.output or names_them(node.output), node.last_words)
     assert READY not in node.output
-    assert names_them("\n".join(node.status()["warnings"]))
+    status = node.status()
+    assert names_them(status["warnings"][0])
+    assert (len(status["older_nodes"]), status["attention"]) == (len(older), [])
+    with pytest.raises(HTTPError) as refused:
+        build_opener(ProxyHandler({})).open(f"http://{node.admin}/ready")
+    assert json.load(refused.value)["reasons"] == ["the node waits until the other nodes run its release"]
     assert not answers_clients(node)
 
 

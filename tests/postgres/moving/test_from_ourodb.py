@@ -29,6 +29,14 @@ def old(all_serving, destination, connect, tmp_path):
         ring.psql("DROP DATABASE IF EXISTS leaving WITH (FORCE)")
 
 
+def test_the_report_speaks_of_no_wal_and_no_pg_resetwal(old):
+    move, servers = old
+    run(servers.a, "CREATE TABLE outbox (writer xid8 PRIMARY KEY DEFAULT pg_current_xact_id())")
+    rehearsal = move.run("--report")["rehearsal"]
+    assert rehearsal["estimate"]["log_bytes_per_s"] is None
+    assert "pg_resetwal" not in str(rehearsal["warnings"])
+
+
 def test_the_writes_and_migrations_of_all_servers_arrive(old):
     move, servers = old
     move.catch_up()

@@ -29,6 +29,7 @@ class Estimate:
     copy_s, build_s, verify_s: the work of each stage, without the replay.
     pause_s: the longest time for which the replay rests.
     total_s: with the replay of what the source writes meanwhile. None if that never catches up.
+    log_bytes_per_s: None if the source has no WAL.
     log_bytes: what the source writes to its log during the longest pause. None if there is no end to it.
     """
 
@@ -37,15 +38,15 @@ class Estimate:
     verify_s: float = 0
     pause_s: float = 0
     total_s: float | None = None
-    log_bytes_per_s: float = 0
+    log_bytes_per_s: float | None = 0
     log_bytes: int | None = None
 
-    def add_writes(self, replay_share: float, log_bytes_per_s: float) -> None:
+    def add_writes(self, replay_share: float, log_bytes_per_s: float | None) -> None:
         """Complete the estimate for a source whose writes keep the replay busy for this share of the time."""
         self.log_bytes_per_s = log_bytes_per_s
         if replay_share < 1:
             self.total_s = (self.copy_s + self.build_s + self.verify_s) / (1 - replay_share)
-            self.log_bytes = round(log_bytes_per_s * self.pause_s)
+            self.log_bytes = None if log_bytes_per_s is None else round(log_bytes_per_s * self.pause_s)
 
 
 def log_position(source: Session) -> int:

@@ -241,7 +241,8 @@ def _try(
     display.show("Timing the replay")
     _time_replay(scratch, ledger, rates, found)
     replay_share = found.written_per_s / found.replayed_per_s if found.replayed_per_s else 0
-    found.estimate.add_writes(replay_share, log_bytes_per_s)
+    # An OuroDB has no WAL, and its positions count time.
+    found.estimate.add_writes(replay_share, None if scratch.source.is_ourodb else log_bytes_per_s)
     found.warnings += _log_warnings(scratch.source, found.estimate)
     display.show("Trying some rows of each table")
     for table in tables:

@@ -338,7 +338,9 @@ def _after_ending(command: Command, move: Move, ending: Ending) -> Outcome:
         return Outcome(ending, ["Neither database follows the other any more. Both keep their rows."])
     if verb == "go back":
         if ending != "returned" and not way_back.exists(ends):
-            raise ImportProblem("this move has no way back; restore the cluster's pg_dump instead")
+            raise ImportProblem(
+                "this move has no way back; move the database again, or restore the cluster's pg_dump"
+            )
         source_log.drop(ends)
         way_back.start(move)
         tables = way_back.go_back(move, overwrites=command.overwrites)

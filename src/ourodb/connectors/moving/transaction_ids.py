@@ -54,7 +54,7 @@ def raise_cluster(ends: Ends) -> None:
 
 
 def way_back_warnings(source: Session) -> Iterator[str]:
-    if found := holders(source):
+    if not source.is_ourodb and (found := holders(source)):
         yield (
             f"These hold or use transaction ids, as an outbox does: {', '.join(found)}. Going back will take a restart"
             " of the source's server with pg_resetwal -e, which --go-back prints"

@@ -96,5 +96,6 @@ def check_hold(found: bytes | None) -> None:
         raise ConfigurationProblem(
             f"--upgrade hold: the data directory is of an earlier release, and OuroDB {__version__} can't be rolled"
             " back to that. The way back is a copy of the stopped nodes' directories: stop all nodes, copy their data"
-            " directories, and then start them without the hold. Nothing was changed"
+            " directories, and then start them without the hold (for a local ring: ouro up --forget upgrade). Nothing"
+            " was changed"
         )

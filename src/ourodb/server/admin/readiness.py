@@ -51,6 +51,7 @@ JOINING: Final = Reason("the node hasn't finished joining", awaits_peers=True)
 """It serves clients, but the cluster can't count on its replicas yet."""
 NO_SERVER: Final = Reason("PostgreSQL doesn't serve on this node")
 CORE_MISSING: Final = Reason("another core of this node is down or starting")
+UPGRADING: Final = Reason("the node waits until the other nodes run its release")
 
 
 class Readiness:
@@ -109,7 +110,7 @@ class Readiness:
         if self._is_stopping:
             return [STOPPING]
         if self._started_ms is None:
-            return [CORE_MISSING]
+            return [UPGRADING if self._node.reason_to_wait() else CORE_MISSING]
         node = self._node
         has_waited = node.peers.now_ms() - self._started_ms > limits.READY_FAILOVER_MS
         in_minority = self._is_in_minority()
