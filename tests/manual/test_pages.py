@@ -266,7 +266,7 @@ def test_a_node_takes_the_configuration(file: Command, tmp_path: Path) -> None:
         assert getattr(settings, key.replace("-", "_")) == value
 
 
-@pytest.mark.smoke
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool isn't installed")
 @pytest.mark.parametrize("file", files("yaml"), ids=str)
 def test_prometheus_takes_the_configuration(file: Command, tmp_path: Path) -> None:

@@ -1,6 +1,7 @@
 """A node watches its PostgreSQL, and the other nodes' servers go on without it.
 
-If this fails, clients find no server after a fault, get answers from a deposed one, or a machine fills up with what dead servers have left.
+If this fails, clients find no server after a fault, get answers from a deposed one, or a machine fills up
+with what dead servers have left.
 """
 
 from __future__ import annotations

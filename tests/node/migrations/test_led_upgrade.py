@@ -54,7 +54,7 @@ def test_ring_with_leaders_is_upgraded(release: str, make_ring: Callable[..., Ri
     ring = make_ring(4, options=OPTIONS, environment=lambda number: released if number < 4 else {})
     fourth = ring.nodes.pop()
     fourth.options = [*fourth.options, "--auth", "password"]
-    # These nodes start their process for functions without an environment, so it finds their sources only by its folder.
+    # These nodes run functions in a process without an environment. It finds their sources only by its folder.
     with chdir(released["PYTHONPATH"]):
         first = ring.start().nodes[0]
     session = connect(ring.nodes, auth_provider=PlainTextAuthProvider("teller", "pw"))
