@@ -148,7 +148,7 @@ def wal2json_url(postgres):
     return postgres.url(postgres.new_database())
 
 
-@pytest.mark.gate("wal2json-wal2json_url")
+@pytest.mark.gate("test_decoding-plain_url")
 @pytest.mark.parametrize(("plugin", "judge"), [("test_decoding", "plain_url"), ("wal2json", "wal2json_url")])
 def test_the_output_is_that_of_the_real_plugin(plugin, judge, url, tiny_url, connect, request):
     expected = output_of(connect(request.getfixturevalue(judge)), plugin)
