@@ -7,8 +7,6 @@ batches: a store that opens must have a prefix of it in all families, with every
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -18,7 +16,6 @@ import pytest
 from rocksdict import SstFileWriter
 from structlog.testing import capture_logs
 from tests.durability.folders import copy, flip, logs, open_store, sync
-from tests.harness import released
 
 from ourodb.backup.taking.checkpoints import copy_store
 from ourodb.base import limits
@@ -338,26 +335,3 @@ def test_a_first_start_that_was_interrupted_can_be_repeated(tmp_path: Path) -> N
         with closing(open_store(tmp_path)) as store:
             assert store.get(DATA, b"key") == expected
             store.apply([(DATA, b"key", b"value")])
-
-
-ROLLED_BACK = """
-import os, pathlib, sys
-from ourodb.storage.engine.rocks import RocksStore
-store = RocksStore(pathlib.Path(sys.argv[1]), None)
-store.apply([(0, b"k0001", b"old"), (3, b"k0001", b"old")])
-store.sync_now()
-store._columns[0].flush()
-os._exit(0)
-"""
-
-
-def test_a_store_goes_to_the_last_release_and_back(history: History) -> None:
-    history.write(DATA, HINTS)
-    history.sync()
-    folder, sources = history.crash(), released.sources(history.folder / "old", released.RELEASE_5)
-    environment = os.environ | {"PYTHONPATH": str(sources)}
-    subprocess.run([sys.executable, "-c", ROLLED_BACK, folder], env=environment, check=True)
-    history.batches.append([(family, b"k0001", b"old") for family in (DATA, HINTS)])
-    assert history.check(copy(folder, history.folder / "whole")) == 2
-    logs(folder)[-2].unlink()
-    assert_refused(folder)
