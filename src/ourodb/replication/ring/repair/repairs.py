@@ -219,7 +219,7 @@ class Repairs:
         """Visit each share that this node leads, and compare those that are due."""
         self._is_called = False
         view = self._view()
-        self.waits = "rows change hands" if view.move is not None or view.wishes else ""
+        self.waits = self._reason_to_wait(view)
         yield from self._counting(view)
         if self.waits:
             return
@@ -245,6 +245,9 @@ class Repairs:
             yield from group.joining()
         self.obstacle = obstacle
         yield from self._counting(view)
+
+    def _reason_to_wait(self, view: ClusterView) -> str:
+        return "rows change hands" if view.move is not None or view.wishes else ""
 
     def _compared(self, share: Share, view: ClusterView, *, is_urgent: bool) -> SlicedWork[str]:
         """Compare the parts of a share that are due; return the obstacle if one needs an operator."""
