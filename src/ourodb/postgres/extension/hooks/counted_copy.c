@@ -43,9 +43,9 @@ static bool may_read_source(const CopyStmt *copy) {
     return !copy->filename || has_privs_of_role(GetUserId(), role);
 }
 
-/* PostgreSQL refuses a table with a policy. */
+/* PostgreSQL refuses a table with a policy. That error is left to it, since a missing right comes first. */
 static bool needs_numbers(const CopyStmt *copy, Relation table) {
-    if (RelationUsesLocalBuffers(table) || check_enable_rls(RelationGetRelid(table), InvalidOid, false) == RLS_ENABLED)
+    if (RelationUsesLocalBuffers(table) || check_enable_rls(RelationGetRelid(table), InvalidOid, true) == RLS_ENABLED)
         return false;
     for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
         if (is_numbered(copy, TupleDescAttr(RelationGetDescr(table), i))) return true;
