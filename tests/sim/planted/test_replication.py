@@ -184,8 +184,8 @@ def test_a_read_that_takes_the_older_of_two_values() -> None:
 def digest_over_keys_alone(patch: pytest.MonkeyPatch) -> None:
     digesting = reads.digesting
 
-    def without_cells(partitions: Sequence[Mutation], *others: Any) -> SlicedWork[bytes]:
-        return digesting([_bare(partition) for partition in partitions], *others)
+    def without_cells(partitions: Sequence[Mutation], *others: Any, **named: Any) -> SlicedWork[bytes]:
+        return digesting([_bare(partition) for partition in partitions], *others, **named)
 
     patch.setattr(reads, "digesting", without_cells)
 
