@@ -109,7 +109,7 @@ def test_a_node_that_shares_its_user_warns_and_closes_its_folder(tmp_path: Path)
 
 
 @pytest.mark.gate
-def test_passwords_and_tls(postgres_programs: Path) -> None:
+def test_passwords_and_tls() -> None:
     with postgres_ring(login=True, tls=True) as ring:
         (node,), url = ring.nodes, ring.postgres_url()
 
@@ -120,9 +120,7 @@ def test_passwords_and_tls(postgres_programs: Path) -> None:
             assert node.stop() == 0
             node.extra_options = options
             node.start()
-            # The server has its process id before it takes logins.
-            is_ready = [postgres_programs / "pg_isready", "--quiet", f"--host={node.address}", "--port=5432"]
-            until(lambda: subprocess.call(is_ready) == 0, node.last_words)
+            until(lambda: node.postgres_pid, node.last_words)
 
         assert login("postgres:ouro") == "scram-sha-256:postgres"
         with pytest.raises(RingError, match="no password supplied"):

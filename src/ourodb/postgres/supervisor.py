@@ -130,7 +130,9 @@ class Supervisor:
         server = self._server
         if server is None:
             return self._local
-        return replace(self._local, pid=server.pid, connections=len(server.socket.connections))
+        # The postmaster runs a moment before its gateway admits logins, and callers take the id as a sign to connect.
+        pid = None if self._state == STARTING else server.pid
+        return replace(self._local, pid=pid, connections=len(server.socket.connections))
 
     def gateway(self) -> Gateway | None:
         """Where the archiver reaches the gateway, once the server has started."""
