@@ -32,7 +32,7 @@ ROWS = [key(row, space) for space in (1, 2) for row in range(910) if row % 97]
 def ring(monkeypatch) -> Serving:
     """Only the balancer moves replicas."""
     monkeypatch.setattr(load_balancer, "BUSY", 20)
-    ring = Serving(SIZE, seed=2)
+    ring = Serving(SIZE)
     ring.serve_on(0, 4)
     for index in range(SIZE):
         ring.node(index).metadata.range_placer._is_submitting = True
