@@ -72,13 +72,15 @@ def _estimate_lines(estimate: Estimate) -> list[str]:
         return []
     copy, build, verify = map(duration_text, (estimate.copy_s, estimate.build_s, estimate.verify_s))
     stages = f"Estimated from a sample: {copy} to copy, {build} for indexes, {verify} to verify"
+    if estimate.total_s is not None:
+        stages += f"; {duration_text(estimate.total_s)} with catching up"
     if estimate.log_bytes_per_s is None:
         return [f"{stages}."]
     log = f"The source writes {estimate.log_bytes_per_s * 3600 / 1e6:,.0f} MB of WAL an hour"
-    if estimate.total_s is None or estimate.log_bytes is None:
+    if estimate.log_bytes is None:
         return [f"{stages}.", f"{log}, and must keep it until the move catches up."]
     return [
-        f"{stages}; {duration_text(estimate.total_s)} with catching up.",
+        f"{stages}.",
         f"{log}, and must keep about {estimate.log_bytes / 1e6:,.0f} MB for the move.",
     ]
 

@@ -47,7 +47,7 @@ from ourodb.cli.ring_options import (
 from ourodb.client.admin import AdminClient, AdminError
 from ourodb.client.credentials import CA, current
 from ourodb.client.local import layout
-from ourodb.client.local.agreement import disagreement, look
+from ourodb.client.local.agreement import disagreement, look, older_peers
 from ourodb.client.local.layout import LayoutError, NodePlan, RingPlan
 from ourodb.client.local.numbers import chosen, numbers_of
 from ourodb.client.local.process import WAS_REMOVED, how_it_ended, variables_of, who_listens
@@ -441,8 +441,9 @@ def _wait(ring: LocalRing, started: Sequence[NodePlan]) -> None:
             if not missing:
                 return
             for node in ring.nodes:
-                # Only the user can stop them, and `ouro down` can't run beside this command.
-                if (reports[node.name] or {}).get("older_nodes"):
+                # An older node runs until the user stops it, and `ouro down` can't run beside this command.
+                # So end at once. A report may still name a node that this command has just started anew.
+                if older_peers(reports[node.name]) - {one.peer for one in started}:
                     raise UpError(f"{ring.called(node)} {missing[node.name]}")
             if not steps >= missing.items():
                 # A slow machine is waited for as long as a node gets further.

@@ -24,6 +24,13 @@ def look(nodes: Sequence[NodePlan], who: Credentials | None = None) -> Reports:
     return {node.name: one if isinstance(one := answers[node.admin], dict) else None for node in nodes}
 
 
+def older_peers(report: Mapping[str, Any] | None) -> set[str]:
+    """The peer addresses at which a waiting node has lately met an earlier release."""
+    if report is None:
+        return set()
+    return {one["address"] for one in report["members"] if one["id"] in report.get("older_nodes", ())}
+
+
 def disagreement(nodes: Sequence[NodePlan], reports: Reports) -> dict[str, str]:
     """By node, what it waits for; empty when all agree."""
     names = {node.peer: node.name for node in nodes}
