@@ -57,6 +57,13 @@ def leader_of(ring: Serving, row: bytes) -> int:
     return next(index for index in range(SIZE) if (each := ring.replica(index, row)) and each.leads)
 
 
+def requests_per_second(ring: Serving, index: int) -> float:
+    """The follower that confirms the oracle's leader has work without leading a row, and rightly gets fewer rows."""
+    store = ring.node(index).range_store
+    led = [number for number, replica in store.replicas.items() if replica.leads]
+    return sum(map(store.loads.per_second, led)) + store.loads.other_per_second
+
+
 def oracle(ring: Serving) -> tuple[int, int]:
     index = leader_of(ring, CEILING_KEY)
     return index, ring.replica(index, CEILING_KEY).term
@@ -69,11 +76,15 @@ def test_it_spreads_over_all_nodes_and_no_transaction_notices(ring, monkeypatch,
     holder = ring.at(0).connect()
     lock(holder, *sorted(HELD))
     first = oracle(ring)
-    work(ring.at(4), 80, scattered_rows())
+    rows, requests = scattered_rows(), Counter()
+    work(ring.at(4), 60, rows)
+    # A split leaves the nodes uneven until the next round, so a single look could fall into that gap.
+    for _ in range(40):
+        work(ring.at(4), 1, rows)
+        requests.update({index: requests_per_second(ring, index) for index in range(SIZE)})
     holder.commit(dict.fromkeys(HELD, NEW))
     assert (oracle(ring), ring.range_of(CEILING_KEY).end) == (first, ORACLE_KEYS_END)
-    rows_led = Counter(leader_of(ring, row) for row in ROWS)
-    others = [rows_led[index] for index in range(SIZE) if index != first[0]]
+    others = [requests[index] for index in range(SIZE) if index != first[0]]
     assert max(others) < 1.3 * sum(others) / len(others)
     led = [
         each for each in ring.node(first[0]).range_store.replicas.values() if each.leads and each.has_pieces
