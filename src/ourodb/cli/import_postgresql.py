@@ -1,6 +1,7 @@
 """``ouro import SOURCE --into postgresql://CLUSTER/DATABASE``: runs a command of a move, and prints its outcome.
 
-Exit codes: 0; 1 if the cluster would refuse something, or rows differ; 2 if the move couldn't go on; 130 after Ctrl-C.
+Exit codes: 0; 1 if the cluster would refuse something, rows differ, or the old database isn't ready; 2 if the move
+couldn't go on; 130 after Ctrl-C.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ def move(command: Command, *, as_json: bool) -> int:
         say_json(document | asdict(outcome) | {"tables": tables, "is_switched": outcome.state == "switched"})
     else:
         say(harmless("\n".join([*lines, *_comparison(outcome.tables), *outcome.notes])))
-    return int(outcome.state in ("refused", "differs"))
+    return int(outcome.state in ("refused", "differs") or outcome.is_unfinished)
 
 
 def _comparison(tables: list[Compared]) -> list[str]:

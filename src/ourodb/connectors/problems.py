@@ -25,6 +25,10 @@ class SchemaChanged(ImportProblem):
     """A followed table was altered, renamed or dropped. The text says what changed, and the replay adds the advice."""
 
 
+class Differs(ImportProblem):
+    """A move doesn't end, because the two databases differ. That is an outcome, and no failure."""
+
+
 class Withheld(ImportProblem):
     """The source doesn't show something to this user. The text names the right that would show it."""
 

@@ -15,6 +15,7 @@ from tests.postgres.servers.sessions import serving_ring
 from ourodb.base import limits
 
 NUMBERS = itertools.count()
+USERS = "SELECT string_agg(oid::regrole::text, ', ') FROM pg_roles WHERE rolcanlogin AND NOT rolsuper"
 
 
 @pytest.fixture(scope="session")
@@ -59,6 +60,10 @@ def moving(destination, plain_postgres, tmp_path):
         move.run("--abandon")
         cluster.psql(f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE)')
         server.drop_database(name)
+    # Other tests share the source, and may give such a role another password, for which a later switch would refuse.
+    for cluster in {cluster for _, _, cluster in made.values()}:
+        if users := cluster.psql(USERS):
+            cluster.psql(f"DROP ROLE {users}")
 
 
 @pytest.fixture

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import operator
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from itertools import filterfalse
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Any
@@ -21,6 +24,9 @@ from ourodb.connectors.moving.stages import Move
 from ourodb.testing.process import until
 
 READY = "Verified, and in step"
+OF_DATABASE = """SELECT split_part(unnest(setconfig), '=', 1) FROM pg_db_role_setting JOIN pg_database ON oid = setdatabase
+    WHERE setrole = 0 AND datname = current_database()"""
+LIKE_SOURCE = "TEMPLATE template0 LOCALE_PROVIDER libc LOCALE 'C'"
 
 
 def sql(url: str, statements: str) -> list[tuple[Any, ...]]:
@@ -54,6 +60,12 @@ class Moving:
         done = ouro_here(*self.arguments, *options, "--json")
         assert done.returncode == code, done.stdout + done.stderr
         return done.stderr if code == 2 else json.loads(done.stdout)
+
+    def differences(self, *options: str) -> str:
+        """Those for which the command refuses."""
+        outcome = self.run(*options, code=1)
+        assert outcome["state"] == "differs", outcome
+        return "\n".join(outcome["notes"])
 
     def command(self, *options: str) -> list[str]:
         return [sys.executable, "-m", "ourodb.cli", *self.arguments, *options]
@@ -99,8 +111,15 @@ class Moving:
             self.process.wait()
 
     def assert_equal_dumps(self, *options: str) -> None:
+        """But for the settings of the source's server, which the cluster has as those of the database."""
+        carried = {name for (name,) in sql(self.target, OF_DATABASE)} - {
+            name for (name,) in sql(self.source, OF_DATABASE)
+        }
+        for name in carried:
+            assert operator.eq(*self.both(f"SHOW {name}")), name
+        setting = re.compile(rb"ALTER DATABASE .*? SET \"?(?:%b)\"? TO " % "|".join(carried).encode())
         with sorted_dump(self.source, *options) as theirs, sorted_dump(self.target, *options) as ours:
-            for their_line, our_line in zip(theirs, ours, strict=True):
+            for their_line, our_line in zip(theirs, filterfalse(setting.match, ours), strict=True):
                 assert their_line == our_line, (their_line[:300], our_line[:300])
 
     def leftovers(self) -> list[tuple[Any, ...]]:

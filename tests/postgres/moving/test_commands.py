@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 from tests.backup.commands import ouro_here
-from tests.postgres.moving.moves import READY, before, mended, sql
+from tests.postgres.moving.moves import LIKE_SOURCE, READY, before, mended, sql
 
 from ourodb.base import limits
 from ourodb.connectors.moving import batch, stages, switch
@@ -143,7 +143,7 @@ def test_a_follower_reports_a_failure_only_while_it_owns_the_move(
 
     move = moving(SHOP)
     if not is_new:
-        destination.psql(f'CREATE DATABASE "{move.source.rpartition("/")[2]}"')
+        destination.psql(f'CREATE DATABASE "{move.source.rpartition("/")[2]}" {LIKE_SOURCE}')
     monkeypatch.setattr(stages.Move, "follow", follow)
     if verb:
         assert move.run("--follow")["state"] == "taken over"
@@ -158,7 +158,7 @@ def test_an_owner_moves_into_an_existing_database_and_gives_up(moving, destinati
     sql(superuser, f'ALTER DATABASE "{name}" OWNER TO mover; SET ROLE mover; {SHOP}')
     sql(superuser, move.run("--follow", code=2).partition("\n")[2])
 
-    destination.psql(f'CREATE DATABASE "{name}"')
+    destination.psql(f'CREATE DATABASE "{name}" {LIKE_SOURCE}')
     sql(move.target, "CREATE TABLE precious ()")
     assert "isn't empty" in move.run("--follow", code=2)
     move.run("--abandon")

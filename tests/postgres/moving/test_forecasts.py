@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 from tests.harness.postgres import Postgres
-from tests.postgres.moving.moves import sql
+from tests.postgres.moving.moves import LIKE_SOURCE, sql
 
 from ourodb.connectors import addresses
 from ourodb.connectors.postgresql.guard import Publication
@@ -25,7 +25,7 @@ def test_the_rehearsal_meets_what_rows_and_an_existing_database_would_bring(movi
         CREATE MATERIALIZED VIEW shown AS TABLE checked; ALTER MATERIALIZED VIEW shown OWNER TO pg_checkpoint;
         CREATE TYPE pg_catalog.undumped AS ENUM (); CREATE TABLE refused (kind undumped); CREATE SCHEMA app"""
     )
-    destination.psql(f'CREATE DATABASE "{move.source.rpartition("/")[2]}"')
+    destination.psql(f'CREATE DATABASE "{move.source.rpartition("/")[2]}" {LIKE_SOURCE}')
     sql(move.target, "CREATE SCHEMA app; ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC")
     refusals = move.run("--follow", code=1)["rehearsal"]["refusals"]
     assert {re.split("[:;]", one)[0] for one in refusals} == {

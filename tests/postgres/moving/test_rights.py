@@ -61,7 +61,7 @@ def test_an_outbox_and_its_owner_go_back(hosted, guarded, moving):
     assert delivers(move.target)
     sql(move.target, f"SET ROLE {owner}; SELECT lo_from_bytea(8, 'later')")
 
-    notes = " ".join(move.run("--go-back")["notes"])
+    notes = " ".join(move.run("--go-back", code=1)["notes"])
     assert sql(move.source, "SELECT DISTINCT lomowner::regrole::text FROM pg_largeobject_metadata") == [
         ("postgres",)
     ]
@@ -69,6 +69,7 @@ def test_an_outbox_and_its_owner_go_back(hosted, guarded, moving):
     hosted.stop()
     hosted.reset_wal(*re.search(r"outbox\.writer.*pg_resetwal (-e) (\d+)", notes).groups())
     hosted.start()
+    assert move.run("--go-back")["state"] == "returned"
     assert delivers(move.source)
 
 
@@ -110,4 +111,4 @@ def test_a_hosted_move_that_0_5_0_began_is_not_switched(hosted, guarded, moving,
         old.setenv("PYTHONPATH", str(released.sources(tmp_path, released.RELEASE_6)))
         move.follow()
     move.kill()
-    assert "role postgres: SUPERUSER only in the cluster" in move.run("--switch", code=2)
+    assert "role postgres: SUPERUSER only in the cluster" in move.differences("--switch")

@@ -71,7 +71,7 @@ MIGRATIONS = (
 )
 STEPS = (
     (schema, "dump"), (source_log, "cut"), (Move, "align"), (Move, "align"), (Move, "marks"), (Move, "copy_objects"),
-    (switch, "check_schemas"),
+    (switch, "check"),
 )  # fmt: skip
 FRESH = int(os.environ.get("OURO_SEED", "100"))
 
@@ -112,8 +112,8 @@ class Story:
                 before(monkeypatch, *self.random.choice(STEPS), self.happen, call=self.random.randint(1, 3))
             done = self.move.attempt(*options)
         self.events.append(f"{options}: {done.stderr}{done.stdout}")
-        # An unexpected exception would exit with 1.
-        assert done.returncode in (0, 2), self
+        # An unexpected exception would exit with 1 too.
+        assert done.returncode in (0, 2) or "Not switched, because" in done.stdout, self
         return "Switched" in done.stdout
 
     def __repr__(self):

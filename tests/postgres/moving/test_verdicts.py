@@ -194,7 +194,7 @@ def test_only_the_switch_accepts_migrations_that_the_cluster_lacks(moving):
     )
     assert "function tax(): differs" in move.catch_up("--accept-loss")
     sql(move.source, "TRUNCATE items; INSERT INTO items VALUES (1)")
-    assert "RETURN 21" in move.run("--switch", code=2)
+    assert "RETURN 21" in move.differences("--switch")
     assert move.run("--switch", "--accept-loss")["schema_differences"] == [
         "fk constraint orders known: only in the cluster",
         "function tax(): differs",
@@ -207,7 +207,7 @@ def test_a_switch_notices_changes_of_either_schema(moving, connect, monkeypatch)
     move = moving(f"{ITEMS} {index}")
     before(monkeypatch, switch, "decide", lambda: sql(move.target, "DROP INDEX negated"))
     assert "others are writing" in move.run("--switch", code=2)
-    assert "index negated: only in the source" in move.run("--switch", code=2)
+    assert "index negated: only in the source" in move.differences("--switch")
     sql(
         move.target,
         f"""{index}; CREATE RULE quiet AS ON INSERT TO items DO INSTEAD NOTHING;
@@ -232,7 +232,7 @@ def test_a_switch_notices_changes_of_either_schema(moving, connect, monkeypatch)
     move.assert_equal_dumps()
 
 
-def test_privileges_arrive_exactly_and_what_stays_behind_is_named(own_server, moving):
+def test_privileges_arrive_exactly_and_the_servers_settings_too(own_server, moving):
     move = moving(
         f"""{ITEMS} CREATE ROLE hoster SUPERUSER; CREATE ROLE visitor IN ROLE pg_monitor;
         CREATE FUNCTION idle() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END';
@@ -242,19 +242,19 @@ def test_privileges_arrive_exactly_and_what_stays_behind_is_named(own_server, mo
         ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC""",
         own_server,
     )
-    assert "default_transaction_isolation = 'repeatable read'" in move.catch_up()
+    move.catch_up()
     sql(
         move.source,
         """CREATE TABLE salaries (id serial PRIMARY KEY); REVOKE ALL ON salaries, salaries_id_seq FROM visitor;
         CREATE FUNCTION open() RETURNS int RETURN 1; GRANT EXECUTE ON FUNCTION open TO PUBLIC;
         REVOKE INSERT ON items FROM postgres; REVOKE pg_monitor FROM visitor""",
     )
-    assert 'REVOKE "pg_monitor" FROM "visitor"' in move.run("--switch", code=2)
+    assert 'REVOKE "pg_monitor" FROM "visitor"' in move.differences("--switch")
     notes = "\n".join(move.run("--switch", "--accept-loss")["notes"])
     for words in (
         "acl TABLE items",
-        "repeatable read",
         "visitor: a member of pg_monitor only in the cluster",
     ):
         assert words in notes
+    assert sql(move.target, "SHOW default_transaction_isolation") == [("repeatable read",)]
     move.assert_equal_dumps()

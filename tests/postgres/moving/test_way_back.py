@@ -36,13 +36,13 @@ def test_a_stopped_subscription_is_reported_and_the_return_needs_no_cluster(movi
     move.both("CREATE TABLE newer (id int PRIMARY KEY); INSERT INTO migrations VALUES (1)")
     monkeypatch.setattr(limits, "MOVE_IN_SUBSCRIBER_WAIT_S", 1)
     sql(move.target, "DROP TABLE recovered; CREATE TABLE recovered (id int PRIMARY KEY)")
-    report = move.run("--switch", "--way-back")
+    report = move.run("--switch", "--way-back", code=1)
     assert report["old_database"] in ("stopped", "behind")
     assert "tables: newer, recovered." in " ".join(report["notes"]), report
 
     alone = without_cluster(move, tmp_path)
     assert "add --accept-loss" in alone.run("--go-back", code=2)
-    notes = " ".join(alone.run("--go-back", "--accept-loss")["notes"])
+    notes = " ".join(alone.run("--go-back", "--accept-loss", code=1)["notes"])
     assert ("switch: newer." in notes, "setval: invoices." in notes) == (True, True), notes
     [(epoch,)] = sql(move.source, "SELECT id >> 32 FROM outbox")
     assert ("outbox.id" in notes, f"pg_resetwal -e {epoch + 1} " in notes) == (True, True), notes

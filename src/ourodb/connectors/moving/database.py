@@ -10,6 +10,7 @@ import json
 import re
 from collections.abc import Mapping
 from contextlib import closing
+from string import ascii_lowercase
 from typing import Final
 
 from ourodb.base import limits
@@ -63,7 +64,7 @@ def clear(target: Session) -> None:
 
 
 def check_existing(ends: Ends) -> list[str]:
-    """Raises ImportProblem unless the operator's database can take the move. Returns warnings."""
+    """Raises ImportProblem unless the operator's database can take the move. Returns what the move would change."""
     text, advice = ends.target_address.text, "name a database that doesn't exist, and the import creates it"
     if thing := ends.target.value(
         f"""SELECT pg_describe_object(classid, objid, 0) FROM pg_depend d JOIN pg_namespace n ON n.oid = refobjid
@@ -74,14 +75,25 @@ def check_existing(ends: Ends) -> list[str]:
         raise ImportProblem(f"{text} isn't empty, it has the {thing}; {advice}")
     if ends.source.encoding != ends.target.encoding:
         raise ImportProblem(f"{text} lacks the source's encoding {ends.source.encoding}; {advice}")
-    warnings = []
+    changes = []
     if (wanted := _locale(ends.source)) != _locale(ends.target):
-        warnings.append(f"{text} may sort text otherwise than the source. For {wanted}, {advice}")
+        changes.append(f"{text} may sort text otherwise than the source. For {wanted}, {advice}")
     if rights := ends.target.value(f"SELECT datacl::text FROM {_OWN}"):
-        warnings.append(
+        changes.append(
             f"{text} has its own rights, {rights}, which decide who may connect. For the source's, {advice}"
         )
-    return warnings
+    return changes
+
+
+def other_order(source: Session, target: Session) -> list[str]:
+    """Whether a locale of one name has another alphabet on each side, as Swedish has in two versions of glibc."""
+    letters = ascii_lowercase + ("åäæçéñöøßüčłšž" if source.encoding == "UTF8" else "")
+    query = f"""SELECT string_agg(a || b, ' ' ORDER BY a || b)
+        FROM regexp_split_to_table('{letters}', '') a, regexp_split_to_table('{letters}', '') b"""
+    if source.value(query) == target.value(query):
+        return []
+    advice = "give the cluster's machines the source's version of glibc's locales or of ICU"
+    return [f"the database: its locale sorts letters otherwise in the cluster; {advice}"]
 
 
 def _locale(session: Session) -> str:

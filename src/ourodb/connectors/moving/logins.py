@@ -14,8 +14,9 @@ from typing import Any, Final
 from ourodb.connectors.moving import roles
 from ourodb.connectors.moving.database import lacks_library, preloaded
 from ourodb.connectors.moving.ends import Ends
+from ourodb.connectors.postgresql.session import Session
 
-_WITH_PASSWORD: Final = frozenset({"scram-sha-256", "md5", "password"})
+WITH_PASSWORD: Final = frozenset({"scram-sha-256", "md5", "password"})
 _SET_PASSWORD: Final = "Use ALTER ROLE ... PASSWORD in the cluster once they have arrived"
 
 _NO_LOGIN: Final = (
@@ -42,28 +43,23 @@ _NO_LIBRARY: Final = (
 def warnings(ends: Ends, database: str) -> list[str]:
     """One line for each cause, with its remedy and its roles. Clients will connect to ``database``."""
     theirs, ours = roles.of_source(ends), roles.of_cluster(ends.target)
-    now = ends.target.value("SELECT to_json(now()) #>> '{}'")
-    printed = ends.target.rows(
-        """SELECT to_json(r)::text FROM pg_hba_file_rules r
-        WHERE type <> 'local' AND error IS NULL ORDER BY rule_number"""
-    )
-    rules = [json.loads(rule) for (rule,) in printed]
+    now_text, rules = now(ends.target), rules_of(ends.target)
     is_readable = roles.shows_passwords(ends.source)
     libraries = _libraries(ends, ours.attributes)
     lacking = {one for one in set().union(*libraries.values()) if lacks_library(ends, one)}
     found: dict[str, list[str]] = {}
     for name, role in theirs.attributes.items():
-        if not _may_log_in(role, now):
+        if not may_log_in(role, now_text):
             continue
         arrived = ours.attributes.get(name, role)
-        groups = _groups(name, [*theirs.memberships, *ours.memberships])
-        methods = _methods(rules, database, name, groups)
+        groups = groups_of(name, [*theirs.memberships, *ours.memberships])
+        methods = _methods(rules_for(rules, database, name, groups))
         password = arrived["rolpassword"]
         causes = {
-            _NO_LOGIN: not _may_log_in(arrived, now),
+            _NO_LOGIN: not may_log_in(arrived, now_text),
             _NO_RULE: not methods,
             _UNREADABLE: password is None and not is_readable,
-            _NO_PASSWORD: password is None and is_readable and not methods.isdisjoint(_WITH_PASSWORD),
+            _NO_PASSWORD: password is None and is_readable and not methods.isdisjoint(WITH_PASSWORD),
             _MD5: roles.is_md5(password) and "scram-sha-256" in methods,
             _OWN_PASSWORD: password is not None and password != role["rolpassword"],
             **{_NO_LIBRARY.format(one): one in libraries.get(name, ()) for one in sorted(lacking)},
@@ -73,6 +69,18 @@ def warnings(ends: Ends, database: str) -> list[str]:
     return [f"{cause}: {', '.join(names)}" for cause, names in found.items()]
 
 
+def now(session: Session) -> str:
+    return str(session.value("SELECT to_json(now()) #>> '{}'"))
+
+
+def rules_of(session: Session) -> list[dict[str, Any]]:
+    """A server's rules for connections over TCP, in their order."""
+    printed = session.rows(
+        "SELECT to_json(r)::text FROM pg_hba_file_rules r WHERE type <> 'local' AND error IS NULL"
+    )
+    return [json.loads(rule) for (rule,) in printed]
+
+
 def _libraries(ends: Ends, arrived: Collection[str]) -> dict[str, set[str]]:
     """What each role will preload. Once it has arrived, the cluster's settings count."""
     theirs = {ends.renamed.get(name, name): each for name, each in preloaded(ends.source).items() if name}
@@ -80,12 +88,12 @@ def _libraries(ends: Ends, arrived: Collection[str]) -> dict[str, set[str]]:
     return {name: each for name, each in theirs.items() if name not in arrived} | ours
 
 
-def _may_log_in(role: Mapping[str, Any], now: str) -> bool:
+def may_log_in(role: Mapping[str, Any], now: str) -> bool:
     """Both times are in UTC and in ISO's format, so they sort as text. So do "-infinity" and "infinity"."""
     return bool(role["rolcanlogin"] and (role["rolvaliduntil"] or "infinity") > now)
 
 
-def _groups(name: str, memberships: Sequence[tuple[str, str]]) -> set[str]:
+def groups_of(name: str, memberships: Sequence[tuple[str, str]]) -> set[str]:
     """The role, and all whose member it is, directly or not."""
     found = {name}
     while more := {group for group, member in memberships if member in found} - found:
@@ -93,21 +101,26 @@ def _groups(name: str, memberships: Sequence[tuple[str, str]]) -> set[str]:
     return found
 
 
-def _methods(
+def rules_for(
     rules: Sequence[Mapping[str, Any]], database: str, name: str, groups: Collection[str]
-) -> set[str]:
-    """The methods by which the role may be asked to authenticate.
-
-    Source: PostgreSQL's manual, "The pg_hba.conf File".
-    """
+) -> list[Mapping[str, Any]]:
+    """The rules that apply to a role from some address. Source: PostgreSQL's manual, "The pg_hba.conf File"."""
     databases = ["all", database, *["sameuser"] * (database == name), *["samerole"] * (database in groups)]
     users = ["all", name, *(f"+{group}" for group in groups)]
+    return [
+        rule
+        for rule in rules
+        if _matches(rule["database"], databases, database) and _matches(rule["user_name"], users, name)
+    ]
+
+
+def _methods(rules: Sequence[Mapping[str, Any]]) -> set[str]:
+    """The methods by which a role with these rules may be asked to authenticate."""
     found = set()
     for rule in rules:
-        if _matches(rule["database"], databases, database) and _matches(rule["user_name"], users, name):
-            found.add(rule["auth_method"])
-            if rule["type"] == "host" and rule["address"] == "all":
-                break
+        found.add(rule["auth_method"])
+        if rule["type"] == "host" and rule["address"] == "all":
+            break
     return found - {"reject"}
 
 

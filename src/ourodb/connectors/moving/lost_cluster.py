@@ -12,6 +12,7 @@ from ourodb.connectors.addresses import Address
 from ourodb.connectors.moving import source_log, transaction_ids, way_back
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import USER_SCHEMAS, transaction
+from ourodb.connectors.moving.transaction_ids import Return
 from ourodb.connectors.postgresql.cutover import next_value
 from ourodb.connectors.postgresql.session import Session
 from ourodb.connectors.problems import ImportProblem
@@ -41,8 +42,8 @@ def removals(found: dict[str, bool]) -> str:
     )
 
 
-def leave(source: Address, target: Address, cause: str, *, goes_back: bool, accepts_loss: bool) -> list[str]:
-    """Remove the source's only move, and make the database ready for writers. Returns notes.
+def leave(source: Address, target: Address, cause: str, *, goes_back: bool, accepts_loss: bool) -> Return:
+    """Remove the source's only move, and make the database ready for writers.
 
     Args:
         cause: what is wrong with the cluster.
@@ -78,11 +79,12 @@ def leave(source: Address, target: Address, cause: str, *, goes_back: bool, acce
             )
         ends.end_other_runs()
         source_log.drop(ends)
-        notes = _promote(ends) if has_way_back else []
-    return [*notes, "The cluster is unchanged. If it returns, --abandon removes its part of the move."]
+        notes, is_ready = _promote(ends) if has_way_back else Return([])
+    notes.append("The cluster is unchanged. If it returns, --abandon removes its part of the move.")
+    return Return(notes, is_ready)
 
 
-def _promote(ends: Ends) -> list[str]:
+def _promote(ends: Ends) -> Return:
     """One transaction ends the subscription and advances the sequences, so an interrupted run can be repeated."""
     old = ends.source
     notes = [
@@ -100,7 +102,8 @@ def _promote(ends: Ends) -> list[str]:
         notes.append(
             f"No column shows that the cluster has used these sequences; if it has, use setval: {', '.join(unmoved)}."
         )
-    return notes + transaction_ids.after_return(old, None)
+    more, is_ready = transaction_ids.after_return(old, None)
+    return Return(notes + more, is_ready)
 
 
 def _advance_sequences(old: Session) -> list[str]:

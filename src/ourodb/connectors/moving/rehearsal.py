@@ -29,6 +29,7 @@ from ourodb.connectors.moving import (
     schema,
     settings,
     source_log,
+    strangers,
     transaction_ids,
 )
 from ourodb.connectors.moving.batch import TOO_LARGE, Batch, Row, fetch
@@ -43,6 +44,7 @@ _UNDEFINED: Final = ("42883", "42P01", "42704")
 """SQLSTATEs: a function, a table, another object."""
 _OF_ANY_ROWS: Final = ("42", "0A")
 """Classes of SQLSTATEs that don't come from a sample's being small: names, rights, features."""
+_AT_SWITCH: Final = "The switch will refuse: {}"
 
 
 @dataclass
@@ -130,13 +132,14 @@ def rehearse(ends: Ends, display: Display, *, is_prepared: bool) -> Rehearsal:
     """Args:
     is_prepared: the operator has created the target, so the scratch database begins as its copy.
     """
-    warnings = database.check_existing(ends) if is_prepared else []
+    refusals = database.check_existing(ends) if is_prepared else []
     display.say("Rehearsing in a scratch database.")
     tables, _ = read_tables(ends.source)
     found = Rehearsal(
         needs=source_log.needs(ends.source), tables=len(tables), rows=sum(one.relation.rows for one in tables)
     )
-    found.warnings += [*warnings, *_warnings(ends.source, tables), *blockers.forecast(ends.source)]
+    found.refusals += refusals
+    found.warnings += [*_warnings(ends.source, tables), *blockers.forecast(ends.source)]
     if ends.excluded:
         found.warnings.append(exclusions.describe(ends.source))
     found.add_obstacles(obstacles.unreadable(ends.source, tables))
@@ -150,6 +153,7 @@ def rehearse(ends: Ends, display: Display, *, is_prepared: bool) -> Rehearsal:
             advice = "install its locale on the cluster's machines, or create the target with another one"
             found.add_obstacles([f"the database: {failure.reason}; {advice}"])
             return found
+        found.refusals += [] if refusals else database.other_order(ends.source, scratch.target)
         found.refusals += large_rows.refusals(scratch, tables, display)
         roles.create_stand_ins(scratch)
         entries = schema.dump(scratch.source, ends.renamed)
@@ -184,6 +188,7 @@ def _try_roles(ends: Ends, scratch: Ends, entries: Sequence[schema.Entry], found
     # Only a new session has the database's settings.
     scratch.target.close()
     found.warnings += logins.warnings(scratch, ends.target_address.database)
+    found.warnings += map(_AT_SWITCH.format, strangers.find(scratch, ends.target_address.database))
 
 
 def _prepare_like(target: Session, scratch: Ends, entries: Sequence[schema.Entry], found: Rehearsal) -> None:
@@ -206,7 +211,7 @@ def _try(
     began_s, before, logged = time.monotonic(), _writes(scratch.source), log_position(scratch.source)
     ledger = Ledger(scratch)
     ledger.create({})
-    found.warnings += settings.left_behind(scratch.source, scratch.target)
+    found.warnings += map(_AT_SWITCH.format, settings.carry_over(scratch.source, scratch.target))
     found.warnings += settings.assumed_time_zone(scratch.source)
     found.warnings += transaction_ids.way_back_warnings(scratch.source)
     local = settings.local_settings(scratch.source, scratch.target)

@@ -33,7 +33,7 @@ from ourodb.connectors.moving.stages import Move
 from ourodb.connectors.moving.tables import ChangesLost, TablesChanged, read_tables
 from ourodb.connectors.postgresql.guard import watch
 from ourodb.connectors.postgresql.session import StatementFailed
-from ourodb.connectors.problems import ImportProblem, LogLost, SourceAway
+from ourodb.connectors.problems import Differs, ImportProblem, LogLost, SourceAway
 
 Verb = Literal["rehearse", "copy", "follow", "switch", "go back", "abandon"]
 
@@ -59,6 +59,7 @@ class Outcome:
     """Attributes:
     tables, schema_differences: from the last comparison of each table, and of the schemas.
     old_database: whether it follows, after a switch with a way back.
+        is_unfinished: the state is reached, but the old database isn't as it was asked to be.
     """
 
     state: Ending | Literal["rehearsed", "refused", "verified", "differs", "taken over", "abandoned"]
@@ -66,6 +67,7 @@ class Outcome:
     tables: list[Compared] = field(default_factory=list)
     schema_differences: list[str] = field(default_factory=list)
     old_database: way_back.State | None = None
+    is_unfinished: bool = False
 
 
 def run(command: Command, display: Display, report: Callable[[rehearsal.Rehearsal], None]) -> Outcome:
@@ -80,14 +82,17 @@ def run(command: Command, display: Display, report: Callable[[rehearsal.Rehearsa
 
 def _without_cluster(command: Command, cause: str) -> Outcome:
     goes_back = command.verb == "go back"
-    notes = lost_cluster.leave(
+    notes, is_ready = lost_cluster.leave(
         command.source, command.target, cause, goes_back=goes_back, accepts_loss=command.accepts_loss
     )
     if goes_back:
-        return Outcome(
-            "returned", [*notes, "Gone back without the cluster. Start the writers on the old database."]
-        )
+        return _returned("Gone back without the cluster.", notes, is_ready=is_ready)
     return Outcome("abandoned", [*notes, "Abandoned. The source keeps nothing for this move."])
+
+
+def _returned(head: str, notes: list[str], *, is_ready: bool) -> Outcome:
+    advice = "Start the writers on the old database." if is_ready else "Don't start the writers yet."
+    return Outcome("returned", [*notes, f"{head} {advice}"], is_unfinished=not is_ready)
 
 
 def _with_cluster(
@@ -98,6 +103,8 @@ def _with_cluster(
         try:
             outcome = _keep_trying(command, move, report)
             return replace(outcome, schema_differences=list(map(str, move.differences)))
+        except Differs as found:
+            return Outcome("differs", [str(found)], schema_differences=list(map(str, move.differences)))
         except Replaced:
             if command.verb != "follow":
                 raise ImportProblem("another command has taken this move over") from None
@@ -252,7 +259,7 @@ def _attempt(command: Command, move: Move, report: Callable[[rehearsal.Rehearsal
     if verb == "copy" and not ledger.facts.get("position"):
         source_log.drop(ends)
         move.copy_once()
-        notes = switch.check_schemas(move, "copied") + switch.check_roles(move, "copied")
+        notes = switch.check(move, "copied")
         switch.decide(move, "copied")
         return Outcome("copied", [*notes, "Copied. The source's later writes stay there."], move.compared())
     return _with_log(command, move)
@@ -319,7 +326,7 @@ def _after_switch(command: Command, move: Move) -> Outcome:
         way_back.start(move)
         move.display.say("The writers may start on the cluster. Checking the way back.")
         state, notes = way_back.report(move)
-        return Outcome("switched", [note, *notes], old_database=state)
+        return Outcome("switched", [note, *notes], old_database=state, is_unfinished=state != "following")
     if command.keeps_way_back:
         raise ImportProblem(
             "this move is switched without a way back, and that can only begin with the switch"
@@ -345,8 +352,8 @@ def _after_ending(command: Command, move: Move, ending: Ending) -> Outcome:
         way_back.start(move)
         tables = way_back.go_back(move, overwrites=command.overwrites)
         way_back.remove(ends)
-        notes = transaction_ids.after_return(ends.source, ends.target)
-        return Outcome("returned", [*notes, "Gone back. Start the writers on the old database."], tables)
+        notes, is_ready = transaction_ids.after_return(ends.source, ends.target)
+        return replace(_returned("Gone back.", notes, is_ready=is_ready), tables=tables)
     if verb == "copy":
         tables = [rows.compare(ends.source, ends.target, one)[0] for one in read_tables(ends.source)[0]]
         state = ending if all(one.is_equal for one in tables) else None

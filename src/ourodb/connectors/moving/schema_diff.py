@@ -7,9 +7,11 @@ verdict on each pair of texts, and the switch finds those of the follower.
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
-from typing import Literal, NamedTuple
+from dataclasses import replace
+from typing import Final, Literal, NamedTuple
 
 from ourodb.connectors.importing.job import Display
 from ourodb.connectors.moving import rehearsal, schema
@@ -19,6 +21,9 @@ from ourodb.connectors.moving.schema import Entry
 from ourodb.connectors.problems import ImportProblem
 
 Verdict = Literal["equal", "refused", "differs"]
+
+_FIRING: Final = re.compile(r"(?m)^ALTER TABLE .* (DISABLE|ENABLE( ALWAYS| REPLICA)?) (TRIGGER|RULE) .*$")
+_OWN_EXTENSION: Final = ("extension ourodb", "EXTENSION ourodb")
 
 
 class Difference(NamedTuple):
@@ -63,6 +68,28 @@ class SchemaDiff:
             self._ledger.store(made)
         later = {one.title for one in last}
         return self._compare(entries, own, present | ({one.title for one in entries} - later))
+
+    def find_after_switch(self) -> list[Difference]:
+        """Compare all of both sides. The ledger is gone, and the way back has turned some triggers and rules off."""
+        entries, own = (
+            [
+                replace(one, sql=_FIRING.sub("", one.sql).strip())
+                for one in dumped
+                if not one.title.endswith(_OWN_EXTENSION)
+            ]
+            for dumped in (
+                schema.dump(self._ends.source, self._ends.renamed),
+                schema.dump(self._ends.target, gives_way=False),
+            )
+        )
+        theirs, ours = _texts(entries), _texts(own)
+        titles = [title for title in sorted({*theirs, *ours}) if theirs[title] != ours[title]]
+        verdicts = self._judge(entries, own, titles) if titles else {}
+        return [
+            Difference(title, theirs[title], ours[title], is_accepted=False)
+            for title in titles
+            if verdicts.get(title) not in ("equal", "refused")
+        ]
 
     def reconcile(self, entries: Sequence[Entry], *, accepts_loss: bool) -> None:
         """Record the source's migrations that the cluster has too, so that only new objects remain to be restored.

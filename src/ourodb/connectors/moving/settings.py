@@ -2,6 +2,8 @@
 
 The move's own sessions print values in one fixed format. But a generated column, an index, a check or a materialized
 view may depend on the time zone or a format. Statements that compute these run with the database's own settings.
+
+The source's server has settings too, such as the isolation level. The switch gives them to the cluster's database.
 """
 
 from __future__ import annotations
@@ -9,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from ourodb.connectors.moving.ends import digest
+from ourodb.connectors.moving.ends import Ends, digest
 from ourodb.connectors.moving.ledger import transaction
-from ourodb.connectors.postgresql.session import Session, StatementFailed
+from ourodb.connectors.postgresql.session import Session, StatementFailed, identifier
 from ourodb.cql.types.base import quote_string
 
 _FOR_ROWS: Final = (
@@ -94,24 +96,71 @@ def _takes(session: Session, name: str, value: str) -> bool:
     return True
 
 
-def left_behind(source: Session, target: Session) -> Iterator[str]:
-    """Warn about the settings of the source's server that the cluster lacks. Those of the database itself move."""
-    ours, moved = _of_server(target) | _stored(target, _OF_DATABASE), _stored(source, _OF_DATABASE)
-    differing = [
-        # An application's own setting may be a secret.
-        name if "." in name else f"{name} = '{value}'"
-        for name, value in _of_server(source).items()
-        if name not in moved and value.removeprefix("Etc/") != ours.get(name, "").removeprefix("Etc/")
-    ]
-    if differing:
-        advice = "The source's server has other settings, which ALTER DATABASE ... SET can give the cluster"
-        yield f"{advice}: {', '.join(differing)}"
+def _of_server_alone(source: Session, target: Session) -> dict[str, str]:
+    """The settings of the source's server that the cluster lacks. Those of the database itself have moved."""
+    ours, own = _of_server(target), {*_stored(source, _OF_DATABASE), *_stored(target, _OF_DATABASE)}
+    # No database can have these, such as the sizes of an extension's memory.
+    for session in (source, target):
+        fixed = session.rows("SELECT lower(name) FROM pg_settings WHERE context NOT IN ('user', 'superuser')")
+        own |= {name for (name,) in fixed}
+    return {
+        name: value
+        for name, value in _of_server(source, guesses=False).items()
+        if name not in own and value.removeprefix("Etc/") != ours.get(name, "").removeprefix("Etc/")
+    }
 
 
-def _of_server(session: Session) -> dict[str, str]:
+def carry_over(source: Session, target: Session) -> list[str]:
+    """Give the cluster's database the settings of the source's server. Returns a line for each that it refuses."""
+    database, failures = identifier(target.value("SELECT current_database()")), []
+    for name, value in _of_server_alone(source, target).items():
+        try:
+            # FROM CURRENT spares us the quoting of lists, such as a search path.
+            target.rows(
+                f"SELECT set_config({quote_string(name)}, {quote_string(value)}, true);"
+                f" ALTER DATABASE {database} SET {identifier(name)} FROM CURRENT"
+            )
+        except StatementFailed as failure:
+            failures.append(
+                f"the setting {name} of the source's server: {failure.reason}; choose one with ALTER DATABASE ... SET"
+            )
+    return failures
+
+
+def differences(ends: Ends) -> Iterator[str]:
+    """The meaningful settings of the source's database and roles that the cluster lacks. Values may be secrets."""
+    ours, present = (
+        _of_roles(ends.target),
+        {name for (name,) in ends.target.rows("SELECT rolname FROM pg_roles")},
+    )
+    for (old_name, is_of_database, name), value in _of_roles(ends.source).items():
+        role = ends.renamed.get(old_name, old_name)
+        wanted = ends.renamed.get(value, value) if name == "role" else value
+        is_meaningful = name in (*_MEANINGFUL, "role") or "." in name
+        if is_meaningful and role in (*present, "") and ours.get((role, is_of_database, name)) != wanted:
+            owner = f"ROLE {role}{' IN DATABASE ...' * is_of_database}" if role else "DATABASE ..."
+            yield f"the setting {name} differs; repeat the source's ALTER {owner} SET in the cluster"
+
+
+def _of_roles(session: Session) -> dict[tuple[str, bool, str], str]:
+    """The stored settings, by their role or an empty text, whether they are of this database alone, and name."""
+    found = session.rows(
+        f"""SELECT coalesce(rolname, ''), setdatabase <> 0, unnest(setconfig)
+        FROM pg_db_role_setting LEFT JOIN pg_roles ON oid = setrole
+        WHERE setdatabase IN (0, (SELECT oid {_DATABASE})) AND (setrole, setdatabase) <> (0, 0)"""
+    )
+    return {
+        (role, is_own, one.partition("=")[0].lower()): one.partition("=")[2] for role, is_own, one in found
+    }
+
+
+def _of_server(session: Session, *, guesses: bool = True) -> dict[str, str]:
     """The server's meaningful and custom settings.
 
     This user's own settings, or a variable such as ``PGTZ``, hide them. Only a superuser can then read the files.
+
+    Args:
+        guesses: a hidden setting that can't be read gets this user's value; else it is left out.
     """
     configured = {}
     if is_superuser := session.value("SHOW is_superuser") == "on":
@@ -127,6 +176,7 @@ def _of_server(session: Session) -> dict[str, str]:
     return {
         name: configured.get(name, default or "") if is_hidden and is_superuser else value
         for name, value, default, is_hidden in found
+        if guesses or is_superuser or not is_hidden
     } | {name: value for name, value in configured.items() if "." in name and not name.startswith("ourodb.")}
 
 

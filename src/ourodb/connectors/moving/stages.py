@@ -29,6 +29,7 @@ from ourodb.connectors.moving import (
     roles,
     schema,
     source_log,
+    strangers,
 )
 from ourodb.connectors.moving.alignment import Alignment, Cut
 from ourodb.connectors.moving.batch import BatchLimit
@@ -110,6 +111,8 @@ class Move:
         oids, self.entries = drops.read_oids(self.ends.source), self.dump_source()
         check_unchanged(self.tables, read_tables(self.ends.source)[0])
         drops.follow(self.ends, self.ledger, self.display, oids)
+        names = {*self.ledger.facts.get("roles", ()), *roles.of_source(self.ends).attributes}
+        self.ledger.store({"roles": sorted(names)})
         for warning in roles.copy(self.ends):
             self.display.say(warning)
         self._schema_diff.reconcile(self.entries, accepts_loss=self.accepts_loss)
@@ -173,13 +176,23 @@ class Move:
         self.differences = self._schema_diff.find(self.entries)
         return [one for one in self.differences if not one.is_accepted]
 
+    def compare_schemas_after_switch(self) -> list[Difference]:
+        self.differences = self._schema_diff.find_after_switch()
+        return self.differences
+
     def report_schemas(self) -> None:
         if found := self.compare_schemas():
             self.display.say(
                 f"The schemas differ, which --switch refuses without --accept-loss:{listed(found)}"
             )
-        if lines := "".join(f"\n  {one}" for one in roles.differences(self.ends, self.entries).grave):
+        grave = roles.differences(self.ends, self.entries).grave + self.find_strangers()
+        if lines := "".join(f"\n  {one}" for one in grave):
             self.display.say(f"The roles differ, which --switch refuses without --accept-loss:{lines}")
+
+    def find_strangers(self) -> list[str]:
+        return strangers.find(
+            self.ends, self.ends.target_address.database, self.ledger.facts.get("roles", ())
+        )
 
     def _restore(self, stage: schema.Stage, at_once: int) -> None:
         entries = schema.pending(self.ledger, self.entries, stage)

@@ -2,7 +2,7 @@
 
 1. It applies the rest of the log, and takes a snapshot. If the log is still empty then, that snapshot is a cut.
 2. It mends the *doubtful* tables, whose marks don't rule out changes that the log lacks, and copies what no log tells.
-3. It compares the schemas and the roles, and prepares the way back.
+3. It compares the schemas, the roles and the settings, and prepares the way back.
 4. The source is at rest: no writer is open, its schema and all of step 2 are as they were, and the log is empty.
 5. It raises the cluster's transaction ids, and one commit there decides. Until then a switch may fail or be killed.
 6. It removes the log, and starts the way back. A later run repeats only this step.
@@ -31,7 +31,7 @@ from ourodb.connectors.moving.stages import Move
 from ourodb.connectors.moving.tables import OTHER_SESSIONS, Table, read_storage, uncounted_until_s
 from ourodb.connectors.postgresql.cutover import open_writers
 from ourodb.connectors.postgresql.session import Locked
-from ourodb.connectors.problems import ImportProblem, SourceAway
+from ourodb.connectors.problems import Differs, ImportProblem, SourceAway
 
 _POLL_S = 0.05
 
@@ -51,7 +51,7 @@ def switch(move: Move, *, keeps_way_back: bool) -> list[str]:
             _require_rest(not move.align(_doubtful(move), Cut(snapshot, marks)))
         move.refresh_views(marks)
         copied, notes = move.copy_objects(), _notes(move)
-        notes += check_schemas(move, "switched") + check_roles(move, "switched")
+        notes += check(move, "switched")
         if keeps_way_back:
             notes += [f"{one}." for one in transaction_ids.way_back_warnings(ends.source)]
         try:
@@ -84,29 +84,35 @@ def switch(move: Move, *, keeps_way_back: bool) -> list[str]:
     return notes
 
 
-def check_schemas(move: Move, ending: Ending) -> list[str]:
-    """Raises ImportProblem if the schemas differ, unless the operator accepts that. Returns notes on what differs."""
+def check(move: Move, ending: Ending) -> list[str]:
+    """Raises Differs if the application would meet another database, unless the operator accepts that."""
+    return _check_schemas(move, ending) + _check_roles(move, ending) + _check_settings(move, ending)
+
+
+def _check_schemas(move: Move, ending: Ending) -> list[str]:
+    """Raises Differs if the schemas differ, unless the operator accepts that. Returns notes on what differs."""
     if (found := move.compare_schemas()) and not move.accepts_loss:
-        raise ImportProblem(
-            f"not {ending}, because the schemas differ. Make them equal and run this command again, or add"
+        raise Differs(
+            f"Not {ending}, because the schemas differ. Make them equal and run this command again, or add"
             f" --accept-loss to keep the cluster's version:{listed(found, with_details=True)}"
         )
     return [f"Accepted differences of the schemas:{listed(move.differences)}"] if move.differences else []
 
 
-def check_roles(move: Move, ending: Ending) -> list[str]:
-    """Raises ImportProblem if a role would gain a power or see other rows, unless the operator accepts that.
+def _check_roles(move: Move, ending: Ending) -> list[str]:
+    """Raises Differs if a role would gain a power, a login or other rows, unless the operator accepts that.
 
     Returns notes on the roles that differ, have a new name, or may not be able to log in.
     """
     ends = move.ends
     grave, minor = roles.differences(ends, move.entries)
+    grave += move.find_strangers()
     if grave and not move.accepts_loss:
         head = (
-            f"not {ending}, because roles would have other rights than in the source. Make them equal in the cluster"
+            f"Not {ending}, because roles would have other rights than in the source. Make them equal in the cluster"
             " and run this command again, or add --accept-loss to keep the cluster's version:"
         )
-        raise ImportProblem("\n  ".join([head, *grave]))
+        raise Differs("\n  ".join([head, *grave]))
     named = [
         *roles.describe_new_names(ends, move.entries),
         *logins.warnings(ends, ends.target_address.database),
@@ -117,6 +123,18 @@ def check_roles(move: Move, ending: Ending) -> list[str]:
             "\n  ".join(["These roles differ; change them in the cluster if they shouldn't:", *grave, *minor])
         )
     return notes
+
+
+def _check_settings(move: Move, ending: Ending) -> list[str]:
+    ends = move.ends
+    lost = [*settings.carry_over(ends.source, ends.target), *settings.differences(ends)]
+    if lost and not move.accepts_loss:
+        head = (
+            f"Not {ending}, because statements would run with other settings than in the source. Make them equal and"
+            " run this command again, or add --accept-loss:"
+        )
+        raise Differs("\n  ".join([head, *lost]))
+    return ["\n  ".join(["Accepted differences of the settings:", *lost])] if lost else []
 
 
 def decide(move: Move, ending: Ending) -> None:
@@ -174,7 +192,7 @@ def _require_rest(is_at_rest: bool) -> None:
 
 
 def _notes(move: Move) -> list[str]:
-    notes = [f"{one}." for one in settings.left_behind(move.ends.source, move.ends.target)]
+    notes = []
     if move.ends.excluded:
         notes.append(f"{exclusions.describe(move.ends.source)}.")
     if restrictions := {*move.ledger.facts.get("restrictions", ())} & {one.title for one in move.entries}:

@@ -8,7 +8,7 @@ source's. A stock PostgreSQL can't do that while it runs, so the return prints t
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.exclusions import EXCLUDED
@@ -61,7 +61,14 @@ def way_back_warnings(source: Session) -> Iterator[str]:
         )
 
 
-def after_return(old: Session, cluster: Session | None) -> list[str]:
+class Return(NamedTuple):
+    """What the operator has to know after going back, and whether the writers may start."""
+
+    notes: list[str]
+    is_ready: bool = True
+
+
+def after_return(old: Session, cluster: Session | None) -> Return:
     """What the operator must do before the old database takes writes. Without the cluster, go by the stored ids."""
     if cluster is not None:
         highest = int(cluster.value("SELECT txid_current()"))
@@ -72,19 +79,17 @@ def after_return(old: Session, cluster: Session | None) -> list[str]:
         )
         highest = max((int(old.value(query) or 0) for (query,) in queries), default=0)
     if highest <= _next_id(old):
-        return []
+        return Return([])
     remedy = (
         f"stop the old database's server cleanly, run `pg_resetwal -e {highest // _EPOCH + 1} DATA_DIRECTORY`, and"
         " start it again. Its standbys and replication slots must then be made anew"
     )
     if found := holders(old):
-        return [
-            (
-                "The old database's transaction ids are BELOW the cluster's, which these hold or use:"
-                f" {', '.join(found)}. An outbox's reader would miss all new messages. BEFORE the writers start,"
-                f" {remedy}."
-            )
-        ]
-    return [
-        f"The old database's transaction ids are below the cluster's. If the application stores such ids, {remedy}."
-    ]
+        text = (
+            "The old database's transaction ids are BELOW the cluster's, which these hold or use:"
+            f" {', '.join(found)}. An outbox's reader would miss all new messages. BEFORE the writers start,"
+            f" {remedy}."
+        )
+        return Return([text], is_ready=False)
+    text = f"The old database's transaction ids are below the cluster's. If the application stores such ids, {remedy}."
+    return Return([text])

@@ -23,13 +23,14 @@ from ourodb.connectors.importing.job import Compared, Meter
 from ourodb.connectors.moving import exclusions, objects, rows, schema
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import transaction
+from ourodb.connectors.moving.schema_diff import listed
 from ourodb.connectors.moving.settings import local_settings
 from ourodb.connectors.moving.stages import Move
 from ourodb.connectors.moving.tables import Table, publication, read_tables
 from ourodb.connectors.postgresql.guard import Publication
 from ourodb.connectors.postgresql.session import Session, identifier
 from ourodb.connectors.postgresql.slots import drop_slot
-from ourodb.connectors.problems import ImportProblem, SourceAway
+from ourodb.connectors.problems import Differs, ImportProblem, SourceAway
 from ourodb.cql.types.base import quote_string
 
 State = Literal["following", "behind", "stopped"]
@@ -261,6 +262,11 @@ def go_back(move: Move, *, overwrites: bool) -> list[Compared]:
         # The old database computes generated columns with its own settings, as it has under the subscription.
         settings = local_settings(ends.source, ends.source)
         tables = [replace(one, settings=settings, generated=()) for one in _same_tables(cluster, old)]
+        if (differences := move.compare_schemas_after_switch()) and not move.accepts_loss:
+            raise Differs(
+                "Not gone back, because the schemas differ. Make the cluster's migrations in the old database and run"
+                f" this command again, or add --accept-loss:{listed(differences, with_details=True)}"
+            )
         if ending == "switched" and not overwrites:
             _drain(move)
         meter = Meter(move.display, "Comparing", 0, sum(one.relation.rows for one in tables))
