@@ -29,6 +29,7 @@ class AdminPorts:
     def __init__(self, admins: Sequence[str], data: str | None) -> None:
         named = [address for admin in admins for address in candidates(admin, data)]
         self.addresses = named or candidates(None, data)
+        self.missed: list[Table] = []
         self._listings: dict[str, dict[str, Any]] = {}
         """What the nodes have said of each keyspace, by its name as it was written."""
 
@@ -82,8 +83,12 @@ class AdminPorts:
             has_cdc |= {Table(listing["keyspace"], name): is_on for name, is_on in listing["tables"].items()}
         return has_cdc
 
-    def watch(self, names: Sequence[str], say: Say, stop: threading.Event) -> None:
-        """The work of a thread: tell of tables that the keyspaces among these names get after ``tables``."""
+    def watch(self, names: Sequence[str], say: Say, stop: threading.Event, *, stops: bool) -> None:
+        """The work of a thread: tell of tables that the keyspaces among these names get after ``tables``.
+
+        Args:
+            stops: a new table with a feed is noted in ``missed``, and ends the following.
+        """
         keyspaces = [name.strip() for name in names if name.strip() in self._listings]
         while keyspaces and not stop.wait(limits.FOLLOW_WATCH_SECONDS):
             for written in keyspaces:
@@ -97,8 +102,11 @@ class AdminPorts:
                             say(
                                 f"{table} has cdc = true now, but isn't followed; start again with it or its keyspace"
                             )
+                            self.missed += [table] * stops
                         elif name not in known:
                             say(f"left out, without cdc = true: {table}")
+            if self.missed:
+                stop.set()
 
     def _ask(self, query: dict[str, str]) -> dict[str, Any]:
         """The answer of the first node that gives one; another may be down."""

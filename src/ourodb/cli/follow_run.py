@@ -15,6 +15,7 @@ import time
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -155,7 +156,9 @@ def _follow_tables(
         named = dict.fromkeys(tables, True)
         if kind == "postgresql":
             _left_out(plan, named | nodes.listed(watched, asks_again=False), stored, display.say)
-        threading.Thread(target=nodes.watch, args=(watched, display.say, follower.stop), daemon=True).start()
+        # The way back to PostgreSQL goes on with its plan's tables, and accounts for the others at its end.
+        watch = partial(nodes.watch, watched, display.say, follower.stop, stops=kind != "postgresql")
+        threading.Thread(target=watch, daemon=True).start()
         with _stopped_by_signals(follower.stop, is_signalled):
             has_caught_up = follower.run(
                 {table: position or since for table, position in stored.items()},
@@ -164,6 +167,8 @@ def _follow_tables(
                 rescans=asked.rescan,
             )
     display.end(follower.progress)
+    if nodes.missed:
+        return 1
     if not asked.waits and not has_caught_up:
         return INTERRUPTED
     if kind == "postgresql":

@@ -222,6 +222,11 @@ def import_(
                 needs_cluster = into or (mode and address.kind == "files")
                 planned = _make(address, wishes, queries_path, access() if needs_cluster else None)
                 password = address.password
+                if mode and planned.guesses:
+                    head = (
+                        "ouro import: nothing was imported, since the file can be read in two ways. Choose:"
+                    )
+                    return refuse(harmless("\n  ".join([head, *planned.guesses])))
             _show(planned, goes_on=mode is not None, has_password=bool(password), as_json=json)
             if mode is None:
                 return 0

@@ -188,18 +188,19 @@ def test_a_mistake_is_named(node: NodeProcess, shop: str, capfd: Any, words: str
     assert not out
 
 
-def test_a_table_that_a_keyspace_gets_later_is_named(
-    node: NodeProcess, monkeypatch: pytest.MonkeyPatch
+def test_a_table_that_a_keyspace_gets_later_ends_the_follower(
+    node: NodeProcess, capfd: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    def create_and_watch(*arguments: Any, **options: Any) -> None:
+        cql(node, ORDERS.replace("orders", f"{keyspace}.later"))
+        watch(*arguments, **options)
+
+    keyspace, watch = new_keyspace(node, ORDERS), AdminPorts.watch
     monkeypatch.setattr(limits, "FOLLOW_WATCH_SECONDS", 0.01)
-    keyspace, said, stop = new_keyspace(node, ORDERS), [], threading.Event()
-    nodes = AdminPorts([f"{node.host}:{node.admin_port}"], None)
-    nodes.tables([keyspace], said.append)
-    cql(node, ORDERS.replace("orders", f"{keyspace}.later"))
-    nodes.watch([keyspace], lambda text: (said.append(text), stop.set()), stop)
-    assert said == [
-        f"{keyspace}.later has cdc = true now, but isn't followed; start again with it or its keyspace"
-    ]
+    monkeypatch.setattr(AdminPorts, "watch", create_and_watch)
+    assert run(["follow", "--admin", f"{node.host}:{node.admin_port}", keyspace]) == 1
+    said = f"{keyspace}.later has cdc = true now, but isn't followed; start again with it or its keyspace"
+    assert said in " ".join(capfd.readouterr().err.split())
 
 
 def test_a_closed_output_is_named(

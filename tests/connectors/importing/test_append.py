@@ -20,6 +20,7 @@ from ourodb.connectors.importing.writer import Writer
 
 pytestmark = pytest.mark.slow
 both_kinds = pytest.mark.parametrize("shop", ["global", "eventual"], indirect=True)
+APPEND = ["keyless=append"]
 
 
 class Keyspace(Import):
@@ -98,7 +99,7 @@ def test_counted_rows_arrive_once_although_imports_are_interrupted_and_interleav
 
     for name in ("jan", "feb"):
         plan = Path(f"{name}.toml")
-        shop.load(f"{name}.csv", text, yes=False, plan=plan.name)
+        shop.load(f"{name}.csv", text, yes=False, plan=plan.name, option=APPEND)
         with pytest.raises(KeyboardInterrupt):
             run(plan, plan_file.read(plan), shop.access, Lines(interrupt))
     assert shop.load("feb.toml") == 0
@@ -176,6 +177,22 @@ def test_refusals_name_the_way_in(shop):
     assert shop.rows() == [(1, "Rex"), (2, "Tom"), (3, "Kit")]
 
 
+@pytest.mark.parametrize(
+    ("text", "option", "rows"),
+    [
+        ("Ada,London\nBo,Paris\nCy,Rome\nDi,Oslo\n", "header_line=0", 4),
+        ("id,born\n1,25/03/55\n2,26/04/61\n", "first_year=1930", 2),
+    ],
+)
+def test_a_guess_without_evidence_imports_nothing(shop, text, option, rows):
+    assert shop.load("t.csv", text, into="") == 2
+    assert option.partition("=")[0] in shop.said
+    assert not shop.cql(
+        f"SELECT JSON * FROM system_schema.tables WHERE keyspace_name = '{shop.plan.keyspace}'"
+    )
+    assert [shop.load("t.csv", into="", option=[option]), len(shop.rows())] == [0, rows]
+
+
 def test_standard_input_leaves_nothing_behind(shop, monkeypatch, tmp_path):
     for data, code in [(b"", 2), (b"id,name\n1,Rex\n", 0), (b'{"id": 2, "name": "Tom"}', 0)]:
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(data)))
@@ -197,8 +214,14 @@ def test_the_file_that_made_a_table_without_a_key_adds_nothing(shop, monkeypatch
     for name in "at":
         duckdb.sql(f"COPY (FROM read_csv('visits.txt')) TO '{name}.{ending}'")
     assert [shop.load(f"t.{ending}", into=""), shop.load(f"t.{ending}"), len(shop.rows())] == [0, 0, 4]
-    assert [shop.load(f"*.{ending}"), shop.load(f"*.{ending}", mend=True), len(shop.rows())] == [0, 0, 8]
-    assert [shop.load("short.csv", "kind,n\nx,1\nx,1\n"), len(shop.rows())] == [0, 10]
+    assert [shop.load(f"*.{ending}"), "--option keyless=append" in shop.said, len(shop.rows())] == [
+        2,
+        True,
+        4,
+    ]
+    assert shop.load(f"*.{ending}", option=APPEND) == 0
+    assert [shop.load(f"*.{ending}", mend=True), len(shop.rows())] == [0, 8]
+    assert [shop.load("short.csv", "kind,n\nx,1\nx,1\n", option=APPEND), len(shop.rows())] == [0, 10]
 
 
 def test_the_operator_decides_about_a_file_that_resembles_the_first(shop):
@@ -215,7 +238,7 @@ def test_the_operator_decides_about_a_file_that_resembles_the_first(shop):
 @pytest.mark.parametrize(("name", "rows"), [("day", 4), ("order_no", 3)])
 def test_only_a_name_makes_the_key_of_a_series(shop, name, rows):
     assert shop.load("a.csv", f"{name},n\n1,5\n2,6\n") == 0
-    assert shop.load("b.csv", f"{name},n\n1,5\n3,7\n") == 0
+    assert shop.load("b.csv", f"{name},n\n1,5\n3,7\n", option=APPEND) == 0
     assert len(shop.rows()) == rows
 
 

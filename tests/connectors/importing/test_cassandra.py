@@ -97,10 +97,25 @@ def test_merging_keeps_newer_cells_and_rows_of_the_application(node, tmp_path):
     assert new.cql("SELECT JSON p FROM ks.wide WHERE a = 'newer'") == [{"p": 1}]
 
 
+def test_a_list_with_several_ttls_needs_the_operators_word(node, tmp_path):
+    old, new = filled(tmp_path, node, node)
+    old.cql("UPDATE ks.wide USING TTL 5000 SET l = l + [9] WHERE p = 1 AND q = '' AND c = 1.5")
+    assert not new.run().is_whole
+    assert "element_ttls=longest" in str(new.rejected())
+    new.path, new.plan = (
+        tmp_path / "again.toml",
+        replace(new.plan, options={"element_ttls": "longest", "merge": "true"}),
+    )
+    assert new.run("mend").is_whole
+    assert new.cql("SELECT JSON l FROM ks.wide WHERE p = 1 AND q = '' AND c = 1.5") == [{"l": [2, 1, 2, 9]}]
+
+
 def test_elements_without_times_outlive_a_short_lived_cell():
     types = {"k": "int", "name": "text", "token": "text", "emails": "set<text>"}
     table = Table("t", "t", ("k",), ("k",), tuple(Column(name, one, name) for name, one in types.items()))
     emails = b"\0\0\0\1\0\0\0\1e"
     times = [(1000).to_bytes(8), None, (2000).to_bytes(8), (60).to_bytes(4)]
-    row = _Stamper(table, {}, tells_elements=False).row([bytes(4), b"n", b"t", emails, *times])
+    row = _Stamper(table, {}, tells_elements=False, takes_longest=True).row(
+        [bytes(4), b"n", b"t", emails, *times]
+    )
     assert row.pieces == {(1000, 0): {0: b"n"}, (2000, 60): {1: b"t"}, (2000, 0): {2: emails}}

@@ -133,7 +133,10 @@ def test_a_switch_from_a_standby_says_that_it_cannot_see_the_primary(tmp_path, n
         name = server.new_database(PLAIN)
         server.stop()
         (server.folder / "data/standby.signal").touch()
-        outcome = Move(tmp_path, node, server.start().url(name)).run("switch")
+        move = Move(tmp_path, node, server.start().url(name))
+        with pytest.raises(ImportProblem, match=r"is a standby.*--accept-loss"):
+            move.run("switch")
+        outcome = move.run("switch", accepts_loss=True)
     assert outcome.is_switched
     assert "is a standby" in outcome.notes[0]
 

@@ -52,12 +52,14 @@ class Wishes:
 class Planned:
     """Attributes:
     is_new: the file was written just now.
+    guesses: as in ``Description``, of a new plan.
     """
 
     path: Path
     plan: Plan
     report: Report
     is_new: bool = False
+    guesses: tuple[str, ...] = ()
 
 
 def make(
@@ -108,14 +110,15 @@ def make(
             raise ImportProblem(f"--{mistake}")
     report = report_of(plan, description, proposals, parsed)
     if cluster and wishes.into in existing:
-        from ourodb.connectors.importing.files.numbering import first_file
+        from ourodb.connectors.importing.files.numbering import check_appending, first_file
 
         if found := first_file(cluster, plan, address.paths, wishes.options):
             option, note = found
             plan.options[option] = "0"
             report.notes.append(note)
+        check_appending(cluster, plan, address.paths, wishes.options)
     plan_file.write(path, plan, comments_of(report))
-    return Planned(path, plan_file.read(path), report, is_new=True)
+    return Planned(path, plan_file.read(path), report, is_new=True, guesses=description.guesses)
 
 
 def _for_one_table(address: Address, wishes: Wishes, cluster: Cluster) -> Wishes:

@@ -104,6 +104,7 @@ class Description:
     dialect: of the queries, as sqlglot calls it.
     options: what the source has found out about itself, for ``Plan.options``.
     notes: for the report, such as what following would need.
+    guesses: choices without evidence. The operator must have seen them before any row is written.
     """
 
     name: str
@@ -114,6 +115,7 @@ class Description:
     types: tuple[str, ...] = ()
     options: Mapping[str, str] = field(default_factory=dict)
     notes: tuple[str, ...] = ()
+    guesses: tuple[str, ...] = ()
 
 
 # The rows

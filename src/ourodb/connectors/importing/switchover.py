@@ -41,11 +41,11 @@ _TRANSACTIONS_SHOWN: Final = 5
 
 def switch(job: Job, log: Log | None, *, accepts_loss: bool) -> Outcome:
     """``log`` is None if the import has followed none."""
-    _await_transactions(job)
+    _await_transactions(job, accepts_loss=accepts_loss)
     replay = None if log is None else _catch_up(job, log)
     _refuse_writers(job, replay)
     tables = compare(job, job.plan.tables, Mend.ALL)
-    warnings = _await_transactions(job)
+    warnings = _await_transactions(job, accepts_loss=accepts_loss)
     repeated: list[Table] = []
     # The log may lose sight of a further table meanwhile.
     while unwatched := [
@@ -53,7 +53,7 @@ def switch(job: Job, log: Log | None, *, accepts_loss: bool) -> Outcome:
     ]:
         repeated += unwatched
         tables = _compare_again(job, unwatched, tables)
-        _await_transactions(job)
+        _await_transactions(job, accepts_loss=accepts_loss)
     _refuse_writers(job, replay)
     added = job.connections.patiently(lambda: additions(job))
     if not accepts_loss and (notes := refusal(job, tables, added)):
@@ -135,8 +135,8 @@ def await_writers(open_writers: Callable[[], list[str]], display: Display, poll_
         time.sleep(poll_s)
 
 
-def _await_transactions(job: Job) -> list[str]:
-    """Raises ImportProblem if some stay open. Returns a warning if the source doesn't show them."""
+def _await_transactions(job: Job, *, accepts_loss: bool) -> list[str]:
+    """Raises ImportProblem if some stay open, or the source doesn't show them. Returns the accepted risk."""
 
     def ask() -> list[str]:
         return job.source.open_transactions(job.plan.tables) if isinstance(job.source, Transactional) else []
@@ -144,6 +144,11 @@ def _await_transactions(job: Job) -> list[str]:
     try:
         await_writers(partial(job.connections.patiently, ask), job.display, _POLL_S)
     except Withheld as withheld:
+        if not accepts_loss:
+            raise ImportProblem(
+                f"not switched, because the import can't see all of the source's transactions: {withheld}. Make sure"
+                " that none is open or on its way, and add --accept-loss"
+            ) from None
         return [f"Make sure that the source has no open transaction. The import can't see all: {withheld}."]
     return []
 

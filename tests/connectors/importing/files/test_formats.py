@@ -110,7 +110,9 @@ def test_parquet_of_other_writers(tmp_path: Path) -> None:
     path = parquet(tmp_path / "a.parquet", f"SELECT {columns}")
     # The footer gets isAdjustedToUTC for the nanoseconds, as pandas writes it, and a precision of 39.
     data = path.read_bytes().replace(b"\x8c\x12\x1c\x3c", b"\x8c\x11\x1c\x3c")
-    found = read(path, data.replace(b"\x15\x04\x15\x4c", b"\x15\x04\x15\x4e"))
+    with pytest.raises(ImportProblem, match=r"more than 38 digits.*long_decimals=double"):
+        read(path, data.replace(b"\x15\x04\x15\x4c", b"\x15\x04\x15\x4e"))
+    found = read(path, options={"long_decimals": "double"})
     assert found.rows == [(-1, datetime(2024, 1, 2, 3, 4, 5, tzinfo=UTC), 1)]
     assert "wide is a decimal of more than 38 digits" in found.notes
 
@@ -135,7 +137,9 @@ def test_each_sheet_is_a_table(tmp_path: Path) -> None:
     for row in (["id", "sum"], [1, "#DIV/0!"], [2, "=1+1"], [3, 3]):
         other.append(row)
     workbook.save(tmp_path / "shop.xlsx")
-    tables = read_all(tmp_path / "shop.xlsx")
+    with pytest.raises(ImportProblem, match=r"B2, B3.*errors=null"):
+        read_all(tmp_path / "shop.xlsx")
+    tables = read_all(tmp_path / "shop.xlsx", {"errors": "null"})
     assert list(tables) == ["Orders 2024", "Sums"]
     assert tables["Orders 2024"].rows == [
         (1, "Peru", Decimal("1.234"), datetime(2024, 1, 2, 3, 4, 5), True, "01067"),

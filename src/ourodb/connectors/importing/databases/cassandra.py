@@ -4,11 +4,11 @@ Tables keep their layout, and cells their bytes. A part is a range of tokens. ``
 for a cell, and a list for a collection or a type that isn't frozen; ``stamped`` writes them. CQL doesn't show all:
 
 - Tombstones aren't copied.
-- A list can't be written element by element so that a second try does no harm. It gets the newest timestamp and the
-  longest TTL of its elements.
+- A list can't be written element by element so that a second try does no harm. It gets the newest timestamp of its
+  elements. If their TTLs differ, its row is rejected, unless the option ``element_ttls`` accepts the longest.
 - A row without any value gets the present timestamp and no TTL.
 - Servers before Cassandra 5 don't tell the times of elements. These get the newest timestamp and the longest TTL of the
-  row's cells, so that a short-lived cell doesn't take them along.
+  row's cells, so that a short-lived cell doesn't take them along. That takes the same option.
 
 Source: Apache Cassandra 5, ``WritetimeOrTTLSelector``.
 """
@@ -36,6 +36,7 @@ from ourodb.connectors.importing.source import (
     Row,
     SourceColumn,
     SourceTable,
+    Unreadable,
 )
 from ourodb.connectors.importing.stamped import Slot, Stamp, StampedRow
 from ourodb.connectors.importing.values import Cell, Cells, column_type, split_cells
@@ -46,7 +47,9 @@ from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.wire.codes import Consistency
 
 _PORT: Final = 9042
-_OPTIONS: Final = ("consistency", MERGE, "tls_ca", "tls_cert", "tls_key")
+_LONGEST: Final = "longest"
+_ACCEPT: Final = f"--option element_ttls={_LONGEST}"
+_OPTIONS: Final = ("element_ttls", "consistency", MERGE, "tls_ca", "tls_cert", "tls_key")
 _LEVELS: Final = ("ONE", "LOCAL_ONE", "QUORUM", "LOCAL_QUORUM", "ALL")
 _PARTS_MAX: Final = 100_000
 _FAILING_SECONDS_MAX: Final = 5
@@ -68,6 +71,8 @@ class CassandraSource:
         level = options.get("consistency", "LOCAL_QUORUM").strip().upper()
         if level not in _LEVELS:
             raise ImportProblem(f"the option consistency is one of {', '.join(_LEVELS)}")
+        if options.get("element_ttls", _LONGEST) != _LONGEST:
+            raise ImportProblem(f"the option element_ttls can only be {_LONGEST}")
         if not address.database:
             raise ImportProblem("the address names no keyspace; write it as cassandra://HOST/KEYSPACE")
         hosts = tuple((host, address.port or _PORT) for host in (address.host or "127.0.0.1").split(","))
@@ -112,6 +117,11 @@ class CassandraSource:
                 leftovers.append(Leftover("table option", "default_time_to_live", name, detail))
         notes = ['Each cell keeps its TTL. It keeps its timestamp too, unless consistency is "global".']
         if not all(self._tells_elements(table.layout) for table in tables if table.layout):
+            if "element_ttls" not in self._options:
+                raise ImportProblem(
+                    "this source doesn't tell the TTLs of collections' elements, so those might never expire."
+                    f" {_ACCEPT} gives them the longest TTL of their row's cells"
+                )
             notes.append(
                 "This source doesn't tell the times of elements; they get the newest timestamp and the longest TTL of"
                 " their row's cells."
@@ -142,9 +152,14 @@ class CassandraSource:
             return [Part("", rows)]
         return [Part(f"{before} {last}", rows // count) for before, last in token_ranges(count)]
 
-    def read(self, table: Table, part: Part) -> Iterator[Sequence[Row]]:
+    def read(self, table: Table, part: Part) -> Iterator[Sequence[Row | Unreadable]]:
         layout = self._layout(table)
-        stamper = _Stamper(table, fields_of(self._cluster, self._keyspace), self._tells_elements(layout))
+        stamper = _Stamper(
+            table,
+            fields_of(self._cluster, self._keyspace),
+            self._tells_elements(layout),
+            takes_longest="element_ttls" in self._options,
+        )
         statement = f"SELECT {stamper.selection} FROM {qualified(self._keyspace, layout.name)}"
         if part.bounds:
             statement += f" WHERE {within(layout.partition_key, *map(int, part.bounds.split()))}"
@@ -237,8 +252,14 @@ class _Stamper:
     """
 
     def __init__(
-        self, table: Table, fields: Mapping[str, Sequence[tuple[str, str]]], tells_elements: bool
+        self,
+        table: Table,
+        fields: Mapping[str, Sequence[tuple[str, str]]],
+        tells_elements: bool,
+        *,
+        takes_longest: bool,
     ) -> None:
+        self._table, self._takes_longest = table, takes_longest
         self._width = len(table.columns)
         self._slots: list[Slot] = []
         self._columns: list[tuple[int, CqlType, int, int]] = []
@@ -256,7 +277,7 @@ class _Stamper:
             filter(None, [listed(table.source_columns), listed(timed, "writetime({0}), ttl({0})")])
         )
 
-    def row(self, cells: Cells) -> StampedRow:
+    def row(self, cells: Cells) -> StampedRow | Unreadable:
         row = StampedRow([None if cell is None else Cell(cell) for cell in cells[: self._width]])
         row.slots, row.pieces = self._slots, {}
         untold = []
@@ -271,11 +292,27 @@ class _Stamper:
             else:
                 written, ttls = (split_cells((one or b"")[4:]) for one in cells[times : times + 2])
                 stamps = [(_number(one), _number(ttl)) for one, ttl in zip_longest(written, ttls)]
+                if (
+                    isinstance(type_, ListType)
+                    and len({ttl for _, ttl in stamps}) > 1
+                    and not self._takes_longest
+                ):
+                    return self._rejected(cells, place)
                 _spread(row, type_, slot, cell, stamps)
         newest = _latest(list(row.pieces)) if untold and row.pieces else (time.time_ns() // 1000, 0)
         for type_, slot, cell in untold:
             _spread(row, type_, slot, cell, repeat(newest))
         return row
+
+    def _rejected(self, cells: Cells, place: int) -> Unreadable:
+        columns = self._table.columns
+        key = ", ".join(
+            f"{column.name} = {column_type(column.type).literal(cell or b'')}"
+            for column, cell in zip(columns, cells, strict=False)
+            if column.name in self._table.primary_key
+        )
+        reason = f"the list's elements have different TTLs; {_ACCEPT} gives all of them the longest"
+        return Unreadable(f"{key}, column {columns[place].name}", reason)
 
 
 def _slots(column: Column, type_: CqlType, fields: Mapping[str, Sequence[tuple[str, str]]]) -> list[Slot]:

@@ -97,6 +97,26 @@ def _is_value(cell: str, below: Sequence[str]) -> bool:
     return {cell, *below} == {"t", "f"} or bool(re.match(r"[A-Z]:\\|\\\\|\d+(?:\.\d+){2}", cell))
 
 
+def _has_usual_name(first: Sequence[str], body: Sequence[Record]) -> bool:
+    return any(
+        _USUAL_NAME.fullmatch(first[index])
+        and (below := _values(body, index))
+        and not any(_USUAL_NAME.fullmatch(one) for one in below)
+        for index in _names(first)
+    )
+
+
+def has_sign_of_header(head: Sequence[Record]) -> bool:
+    """Whether anything tells the first record from the others."""
+    first, body = head[0][1], head[1:]
+    return (
+        is_proven_header(head)
+        or _has_usual_name(first, body)
+        or any(cells == first for _, cells in body)
+        or not typed_columns(body).isdisjoint(_names(first))
+    )
+
+
 def is_likely_header(head: Sequence[Record], *, is_expected: bool) -> bool:
     """Of a first record that nothing proves to be one.
 
@@ -110,12 +130,7 @@ def is_likely_header(head: Sequence[Record], *, is_expected: bool) -> bool:
     if any(_is_value(first[index], _values(body, index)) for index in names):
         return False
     are_all_names = set(names) >= set(range(1, len(first)))
-    if are_all_names and any(
-        _USUAL_NAME.fullmatch(first[index])
-        and (below := _values(body, index))
-        and not any(_USUAL_NAME.fullmatch(one) for one in below)
-        for index in names
-    ):
+    if are_all_names and _has_usual_name(first, body):
         return True
     if not is_expected:
         are_names = [all(map(_IDENTIFIER.fullmatch, filter(None, cells))) for _, cells in head if any(cells)]

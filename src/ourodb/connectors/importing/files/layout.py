@@ -22,6 +22,7 @@ from ourodb.connectors.importing.files import numbers
 from ourodb.connectors.importing.files.cells import MISSING, Record, distinct_names, filled, size_of
 from ourodb.connectors.importing.files.headers import (
     first_of_table,
+    has_sign_of_header,
     has_units,
     is_all_typed,
     is_likely_header,
@@ -227,6 +228,11 @@ class Layout:
         is_header = is_header or is_likely_header(
             head, is_expected=is_plain or self._options.get("null_mark") != "backslash"
         )
+        if is_header and not has_sign_of_header(head):
+            self._options.guess(
+                f"{self.line} {number} ({_text(first)}) is the header with {self._options.flag('header_line', number)},"
+                f" and a row with {self._options.flag('header_line', 0)}"
+            )
         flag = self._options.flag("header_line", 0 if is_header else number)
         self._options.note(
             f"{self.line} {number} ({_text(first)}) is taken for {'the header' if is_header else 'a row'};"

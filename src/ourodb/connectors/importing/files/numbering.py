@@ -71,12 +71,40 @@ def first_file(
     return None
 
 
+def check_appending(cluster: Cluster, plan: Plan, paths: Sequence[str], given: Mapping[str, str]) -> None:
+    """Raise ImportProblem if a file's rows would be added to a table that may have them, from before it has changed.
+
+    Args:
+        plan, given: as for ``first_file``.
+    """
+    [table] = plan.tables
+    stored, values = _StoredRows(cluster, plan), checked(given)
+    if ROW_NUMBER not in table.source_key or stored.is_empty():
+        return
+    with closing(FileSource(paths, plan.options)) as source:
+        for entry in source.entries_of(table):
+            chosen, base = replace(entry.options, values=values), entry.row_base()
+            is_chosen = chosen.get("keyless") or chosen.get("row_base") is not None
+            if (
+                base
+                and not is_chosen
+                and not stored.has_any(range(base + 1, base + limits.IMPORT_LOOKUPS_MAX + 1))
+            ):
+                raise entry.options.problem(
+                    f"{stored.name} has rows, and no key but {ROW_NUMBER}. If this file was imported before it was"
+                    " changed or moved, its rows would be there twice. If they are new, add --option keyless=append"
+                )
+
+
 class _StoredRows:
     def __init__(self, cluster: Cluster, plan: Plan) -> None:
         [self._table] = plan.tables
         self.name = qualified(plan.keyspace, self._table.name)
         self._cluster = cluster
         self._converter = Converter(self._table)
+
+    def is_empty(self) -> bool:
+        return next(self._cluster.rows(f"SELECT {ROW_NUMBER} FROM {self.name} LIMIT 1"), None) is None
 
     def has_any(self, numbers: Sequence[int]) -> bool | None:
         """None if the key has further columns, so that only a scan could tell."""

@@ -60,6 +60,9 @@ _VALUES: Final = {
     "percent": ("fraction|points", "fraction or points"),
     "date_order": ("dmy|mdy|ymd", "dmy, mdy or ymd"),
     "epoch": ("1900|1904|seconds|milliseconds", "1900, 1904, seconds or milliseconds"),
+    "errors": ("null", "null"),
+    "long_decimals": ("double", "double"),
+    "keyless": ("append", "append"),
     "first_year": ("[0-9]{4}", "a year such as 1950"),
 }
 _YES_AND_NO: Final = {"yes": "true", "on": "true", "1": "true", "no": "false", "off": "false", "0": "false"}
@@ -108,6 +111,7 @@ class Options:
         label: what messages call the table's file.
         is_alone: the source has no other table, so names need no prefix.
         tables: the names of all tables.
+        guesses: the notes on what nothing in the file proves, and a wrong choice would spoil without an error.
         needs_key: the survey has to propose a key.
     """
 
@@ -116,6 +120,7 @@ class Options:
     label: str
     is_alone: bool = True
     notes: list[str] = field(default_factory=list)
+    guesses: list[str] = field(default_factory=list)
     tables: Container[str] = ()
     type_in_table: TypeLookup = field(default=lambda _: "")
     needs_key: bool = True
@@ -168,6 +173,14 @@ class Options:
 
     def note(self, text: str) -> None:
         self.notes.append(f"{self.label}: {text}")
+
+    def guess(self, text: str) -> None:
+        self.guesses.append(f"{self.label}: {text}")
+
+    def accept_loss(self, name: str, value: str, text: str) -> None:
+        """Raise, unless the operator has chosen this option, by which the file's values change as the text says."""
+        if self.get(name) is None and not self.is_planned:
+            raise self.problem(f"{text}, or add {self.flag(name, value)}")
 
     def problem(self, text: str) -> ImportProblem:
         return ImportProblem(f"{self.label}: {text}")

@@ -148,9 +148,9 @@ class ParquetTable:
         columns = [self._describe(name, *column) for name, column in self._columns.items()]
         with self._query("SELECT name FROM parquet_schema({path}) WHERE precision > 38") as result:
             for (name,) in result.fetchall():
-                self._options.note(
-                    f"{name} is a decimal of more than 38 digits, and only about 15 are read; write it as text"
-                )
+                loss = f"{name} is a decimal of more than 38 digits, and only about 15 are read; write it as text"
+                self._options.accept_loss("long_decimals", "double", loss)
+                self._options.note(loss)
         values = partial(self.read, span=(0, 2**62, 0, 0))
         return keys.with_key(columns, self._columns, self._one("count(*)"), values, self._options)
 

@@ -179,10 +179,12 @@ def inspect(contents: Contents, sheet: str, options: Options) -> None:
             f" {limits.FILE_SHEET_CELLS_MAX:,} cells; delete stray cells, or save it as CSV"
         )
     if cells.lost:
-        options.note(
-            f"cells with an error or a formula that was never computed are read as null: {cells.lost:,}, first"
-            f" {', '.join(cells.first_lost)}; mend them, or open the workbook and save it again"
+        found = f"{cells.lost:,}, first {', '.join(cells.first_lost)}"
+        remedy = "mend them, or open the workbook and save it again"
+        options.accept_loss(
+            "errors", "null", f"cells have an error or an uncomputed formula: {found}; {remedy}"
         )
+        options.note(f"cells with an error or a formula that was never computed are read as null: {found}")
 
 
 def _member(archive: zipfile.ZipFile, sheet: str) -> str:

@@ -119,6 +119,7 @@ class FileSource:
         tables, notes = [], list(self._notes)
         columns: dict[str, list[str]] = {name: [] for name in self._entries}
         questions: list[Question] = []
+        guesses: list[str] = []
         if self._passed:
             notes.append(
                 f"folders and files with other endings are left out: {len(self._passed):,}, first"
@@ -141,12 +142,15 @@ class FileSource:
                 own = [column.name for column in table.columns]
                 columns |= files.scopes if isinstance(files, Union) else {name: own}
             notes += options.notes
+            guesses += options.guesses
         if questions:
             raise Ambiguity(questions)
         if not tables:
             raise ImportProblem("; ".join(notes) or "the option skip leaves no table")
         refuse_strays(self._given, columns)
-        return Description(self._name, tuple(tables), options=dict(self._values), notes=tuple(notes))
+        return Description(
+            self._name, tuple(tables), options=dict(self._values), notes=tuple(notes), guesses=tuple(guesses)
+        )
 
     def _files_of(self, table: Table) -> Entry | Union:
         if table.source not in self._tables:

@@ -369,6 +369,10 @@ class Moments(Trial):
         yield from self.remark("unusual", "a date")
         if "short year" in self.traits and not self.options.get("first_year", self.column):
             first = int(self.options.found("first_year", times.FIRST_YEAR, self.column))
+            self.options.guess(
+                f"{self.column} has years of two digits, as in {shown(self.traits['short year'][1])}. With"
+                f" {self.options.flag('first_year', first, self.column)} they are {first} to {first + 99}"
+            )
             yield (
                 f"years of two digits, as in {shown(self.traits['short year'][1])}, are read as {first} to"
                 f" {first + 99}; {self.options.flag('first_year', 1930, self.column)} moves them"

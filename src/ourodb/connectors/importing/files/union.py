@@ -85,6 +85,7 @@ class Union:
         self._record(list(columns))
         self._note_writers()
         self.options.notes += [note for entry in self.entries for note in entry.options.notes]
+        self.options.guesses += [guess for entry in self.entries for guess in entry.options.guesses]
         if (count := len(self.planned_entries())) > 1:
             self.options.note(f"it has the rows of {count:,} files")
         tables = list(self._tables.values())
@@ -108,6 +109,7 @@ class Union:
         for entry in self.entries:
             options = entry.options
             options.notes.clear()
+            options.guesses.clear()
             options.needs_key = False
             options.type_in_table = partial(self._type_in_table, known, entry)
             try:
