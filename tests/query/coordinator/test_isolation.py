@@ -148,7 +148,7 @@ def test_pages_read_one_snapshot_while_its_history_lasts() -> None:
             scene.write()
             assert is_whole(rows_of(first, scene.page((node + 1) % 4, level, first)))
     scene.ring.run_for(14)
-    assert rows_of(scene.page(0, QUORUM, first))[-1] == [scene.number, -scene.number]
+    assert "history_seconds" in str(scene.page(0, QUORUM, first).error)
 
 
 def test_an_idle_range_gives_a_snapshot_without_a_write() -> None:

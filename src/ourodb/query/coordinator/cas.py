@@ -263,7 +263,7 @@ class ConditionalWrites:
         recipe = statements[0].plan.recipe_if_applied if len(statements) == 1 else None
         mutation = None if recipe is None else recipe.mutation(statements[0].values, timestamp, options.now_s)
         if mutation is not None:
-            if table.indexes:
+            if table.indexes or table.views:
                 check_indexed_values(statements[0].plan.keys, mutation)
             return CasDecision(mutation, applied)
         changes = self.changes(statements, options, timestamp, rows_of, BallotCellIds(timestamp))

@@ -1,7 +1,7 @@
 """Chooses the moment as of which a SELECT reads a keyspace with leaders: that of AS OF, or one for all partitions.
 
-All pages are read as of the same moment while its history is kept. A client that takes longer continues as of a later
-one, unless it has named the moment.
+All pages are read as of the same moment. A client that takes longer than its history is kept gets an error, since pages
+of two moments could show half a transaction.
 
 A read of one partition asks for no moment: it reads the present, and learns the moment from the replica
 (``isolation``). At ONE it also goes on without a leader, in the state that the remaining replicas have.
@@ -28,6 +28,7 @@ from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.base.time_slices import SlicedWork, drive, sleeping
 from ourodb.base.timeline import UNCHECKED, ClockStep
+from ourodb.cql.schema.model import Keyspace
 from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest, IsBootstrapping, RequestError, Unavailable
 from ourodb.query.coordinator.coordinator import Coordinator
@@ -74,7 +75,7 @@ class ReadMoments:
         options.at_us = PRESENT
         if not routes.keyspace.has_leaders:
             return False
-        at_us, now_s = self._of_pages(plan, options, routes.keyspace.history_seconds)
+        at_us, now_s = self._of_pages(plan, options, routes.keyspace)
         if not at_us and plan.names_moment:
             if not options.is_clusters_time and not self._is_time_settled():
                 options.at_us = 0
@@ -136,6 +137,9 @@ class ReadMoments:
         if isinstance(error, TornRead):
             options.at_us, options.avoided = error.at_us, (*options.avoided, *error.avoided)
         elif plan.is_of_many or plan.names_moment or options.at_us == PRESENT:
+            return False
+        elif options.paging_state is not None and not options.restarts:
+            # The moment is that of the earlier pages.
             return False
         elif isinstance(error, HistoryGone):
             options.at_us = PRESENT
@@ -211,15 +215,16 @@ class ReadMoments:
         is_old = last_us < timeline.timestamp_ago(now_us, kept_s * MICROS // 2)
         return timeline.timestamp_at(now_us) if is_old else last_us
 
-    def _of_pages(self, plan: SelectPlan, options: ExecuteOptions, kept_s: int) -> tuple[int, int]:
-        """Return the earlier pages' moment and their second of expiry; zeros: they had none, or another will do."""
+    def _of_pages(self, plan: SelectPlan, options: ExecuteOptions, keyspace: Keyspace) -> tuple[int, int]:
+        """Return the earlier pages' moment and their second of expiry; zeros: they had none."""
         if options.paging_state is None or options.restarts:
             return 0, 0
         state = self._seal.open(options.paging_state, plan.table_hash)
         # The moment of one partition is its range's last change, which may be long before the first page.
         began_us = state.at_us if plan.is_of_many else max(state.at_us, state.now_s * MICROS)
-        is_old = options.clock.wall_us() - began_us > kept_s * MICROS
-        return (0, 0) if is_old and not plan.names_moment else (state.at_us, state.now_s)
+        if state.at_us > 0 and options.clock.wall_us() - began_us > keyspace.history_seconds * MICROS:
+            raise not_kept(keyspace)
+        return state.at_us, state.now_s
 
 
 def _spans_by_range(parts: Iterable[tuple[bytes, bytes | None, Route]]) -> dict[RangeRoute, list[Span]]:

@@ -22,6 +22,7 @@ from ourodb.base import limits
 from ourodb.cql.schema.model import View
 from ourodb.cql.types.ordered import COMPLEMENT
 from ourodb.cql.wire.codes import Consistency
+from ourodb.errors import InvalidRequest
 from ourodb.query.analysis.restrictions.filters import RowTest
 from ourodb.query.analysis.row_values import row_value
 from ourodb.query.coordinator.fetches import AnyFetch
@@ -29,7 +30,7 @@ from ourodb.query.coordinator.found import NODES_MAX, next_span
 from ourodb.query.coordinator.named import Name, NamedRows
 from ourodb.query.coordinator.rows import GROWTH
 from ourodb.replication.replica.reads import RangeCommand
-from ourodb.storage.indexes.entries import ViewTerms
+from ourodb.storage.indexes.entries import KEY_BYTES_MAX, ViewTerms
 from ourodb.storage.indexes.search import Runs, after_prefix, cut_name
 from ourodb.storage.read.chunk import Chunk, cut, shortest
 from ourodb.storage.read.row import PAUSE, LivePartition, LiveRow, Pause
@@ -165,6 +166,11 @@ class ViewRows:
                 return None
         at = self.keys.position_end(self.keys.incarnation + term) - len(self.keys.incarnation)
         position, clustering_key = term[:at], term[at + 1 :] + b"".join(key)
+        if position == self._terms.stand_in and not self._terms.fits(*key, value):
+            raise InvalidRequest(
+                f"The view {self.keys.table.name} can't show a row of {self._rows.table.name}, whose partition key in"
+                f" the view would exceed {KEY_BYTES_MAX} bytes; shorten or delete that row"
+            )
         if self._partition is None or self._partition.position != position:
             self._partition = LivePartition(self.keys, position, watch)
         if self._rows.keys.normalizes:

@@ -161,13 +161,13 @@ class Changes:
                     other, records, _ = made.pop(named)
                     other.writes = sorted(records.items())
                     mutation = merge_partitions((mutation, other))
-                if builder.keys.table.indexes:
+                if builder.keys.table.indexes or builder.keys.table.views:
                     check_indexed_values(builder.keys, mutation)
                 found.append(mutation)
         units = 0
         for mutation, records, keys in made.values():
             mutation.writes = sorted(records.items())
-            if keys.table.indexes:
+            if keys.table.indexes or keys.table.views:
                 check_indexed_values(keys, mutation)
             found.append(mutation)
             units += 1 + len(records) // 8

@@ -15,7 +15,7 @@ from ourodb.cql.schema.model import ColumnKind
 from ourodb.cql.wire.primitives import Value
 from ourodb.query.analysis.bound import BoundTerm, Marker
 from ourodb.query.analysis.modifications import ModificationKind
-from ourodb.query.plan.indexed_values import TOO_LONG
+from ourodb.query.plan.indexed_values import NEARLY_TOO_LONG, vector_indexes
 from ourodb.query.plan.modification import ModificationPlan
 from ourodb.query.plan.options import ExecuteOptions
 from ourodb.query.plan.select import PointPlan, SelectPlan
@@ -113,6 +113,7 @@ def _maker(update: ModificationPlan) -> Make | None:
         modification.kind is ModificationKind.DELETE
         or keys.normalizes
         or update.is_counter
+        or vector_indexes(update.table)
         or update.table.options.default_time_to_live
         or len({operation.column.id for operation in operations}) < len(operations)
         or any(each.term is None or each.column.kind is not ColumnKind.REGULAR for each in operations)
@@ -128,7 +129,7 @@ def _maker(update: ModificationPlan) -> Make | None:
         parts = []
         for evaluate in evaluators:
             value = evaluate(values, options)
-            if value.__class__ is not bytes or len(value) >= TOO_LONG:
+            if value.__class__ is not bytes or len(value) >= NEARLY_TOO_LONG:
                 return None
             parts.append(_pack_length(len(value)))
             parts.append(value)

@@ -9,6 +9,7 @@ from ourodb.base import limits
 from ourodb.cql.schema.model import ColumnKind
 from ourodb.query.analysis.bound import BoundTerm, Constant, Marker
 from ourodb.query.analysis.modifications import Modification, ModificationKind
+from ourodb.query.plan.indexed_values import vector_indexes
 from ourodb.query.plan.recipe import DELETE, INSERT, READ, UPDATE, Recipe
 from ourodb.storage.read.resolve import may_have_elements
 from ourodb.storage.records.keys import TableKeys, composite_position, single_position
@@ -55,6 +56,9 @@ def recipe_of_write(modification: Modification, keys: TableKeys, markers: int) -
         if operation.term is None or column.kind is not ColumnKind.REGULAR or column.id in cells:
             return None
         cells[column.id] = operation.term
+    # A recipe doesn't look at the values.
+    if any(keys.table.columns[index.column].id in cells for index in vector_indexes(keys.table)):
+        return None
     using = modification.ttl, modification.timestamp
     return _recipe(kind, keys, markers, key.partition, key.clustering, cells, using)
 

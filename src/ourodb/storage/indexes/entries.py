@@ -25,7 +25,7 @@ _COLUMN: Final = struct.Struct(">H")
 Terms: TypeAlias = Callable[[bytes], list[bytes]]
 """From a value to its terms."""
 
-KEY_BYTES_MAX: Final = 65_000
+KEY_BYTES_MAX: Final = 0xFFFF
 """The greatest size of a view's partition key, which leaves room for the separators of its columns."""
 
 NOTHING: Final = b""
@@ -261,23 +261,45 @@ class ViewTerms:
         names = [column.name for column in (*view.partition_key, *view.clustering)]
         self._sources = [of_base.index(name) if name in of_base else -1 for name in names]
         self.column = next((base.columns[name] for name in names if name not in of_base), None)
+        self.stand_in = self.keys.position([b""] * self.keys.partition_columns)
 
     def entries(self, position: bytes, suffix: bytes, value: bytes) -> list[bytes]:
-        """Return the entry of a base row with this value of ``column``; none if its key is too long or incomplete."""
+        """Return the entry of a base row with this value of ``column``; none if its key is incomplete.
+
+        Writes of a key that is too long for the view are refused, but a row may be older than the view. It then gets an
+        entry at ``stand_in``, by which a scan learns that it can't show all rows.
+        """
         clustering, end = self._base_keys.clustering_values(suffix, 1)
         if len(clustering) < self._clustering_columns:
             return []
+        values, keys, count = (
+            self._values(position, clustering, value),
+            self.keys,
+            self.keys.partition_columns,
+        )
+        partition = keys.position(values[:count]) if _fits(values[:count]) else self.stand_in
+        return [keys.row_key(partition, keys.clustering(values[count:])) + position + suffix[:end]]
+
+    def fits(self, position: bytes, suffix: bytes, value: bytes) -> bool:
+        """Whether the partition key that a base row has in the view is short enough."""
+        clustering, _ = self._base_keys.clustering_values(suffix, 1)
+        is_complete = len(clustering) >= self._clustering_columns
+        return not is_complete or _fits(
+            self._values(position, clustering, value)[: self.keys.partition_columns]
+        )
+
+    def _values(self, position: bytes, clustering: Sequence[bytes], value: bytes) -> list[bytes]:
         given = (*self._base_keys.partition_values(position), *clustering, value)
-        values = [given[source] for source in self._sources]
-        keys, count = self.keys, self.keys.partition_columns
-        if sum(map(len, values[:count])) > KEY_BYTES_MAX:
-            return []
-        term = keys.row_key(keys.position(values[:count]), keys.clustering(values[count:]))
-        return [term + position + suffix[:end]]
+        return [given[source] for source in self._sources]
 
     def end(self, entry: bytes) -> int:
         """Where in an entry its term ends."""
         return self.keys.clustering_end(entry, self.keys.position_end(entry) + 1)
+
+
+def _fits(partition_key: Sequence[bytes]) -> bool:
+    """A key of several columns takes three more bytes for each."""
+    return sum(map(len, partition_key)) + 3 * len(partition_key) * (len(partition_key) > 1) <= KEY_BYTES_MAX
 
 
 def _of_cells(cells: list[tuple[int, bytes, Terms]], record: bytes, rest: bytes) -> list[bytes]:
