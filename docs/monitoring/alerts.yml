@@ -222,6 +222,14 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} of its connections to PostgreSQL in use'
 
+      - alert: OuroPostgresSlotBehind
+        expr: max by (job) (ouro_postgres_slot_lag_seconds) > 3600
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A replication slot is {{ $value | humanizeDuration }} behind
+          description: Its changes take disk space. Find it in pg_replication_slots, and start its reader or drop it.
+
       # In the next four rules "for" is longer than the window, so that the brief failures of a restart fire none.
       - alert: OuroPostgresLoginsFail
         expr: >

@@ -64,9 +64,13 @@ def parent_of(pid: int) -> int:
     return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
 
 
+def metrics_of(node: RingNode) -> dict[str, str]:
+    with build_opener(ProxyHandler({})).open(f"http://{node.admin}/metrics") as page:
+        return dict(line.rsplit(" ", 1) for line in page.read().decode().splitlines())
+
+
 def counted_by(node: RingNode, *counters: str) -> int:
     """The sum of some of a node's metrics, named without ``ouro_`` and ``_total``."""
-    with build_opener(ProxyHandler({})).open(f"http://{node.admin}/metrics") as page:
-        values = dict(line.rsplit(" ", 1) for line in page.read().decode().splitlines())
+    values = metrics_of(node)
     names = ["ouro_{}_total{}{}".format(*name.partition("{")) for name in counters]
     return round(sum(float(values[name]) for name in names))

@@ -32,11 +32,13 @@ class Activity:
         blocked: the backends that then waited for another transaction's row.
         clients: the clients that were then logged in.
         clients_max: how many sessions of ordinary roles the server admits; 0 without a server.
+        slot_lag_s: how far the slowest replication slot is behind.
+        checks_logins: 1 if the last server's rules keep anybody out.
     """
 
     def __init__(self, node: Member) -> None:
         self.counts: Counts = Counter()
-        self.blocked = self.clients = self.clients_max = 0
+        self.blocked = self.clients = self.clients_max = self.slot_lag_s = self.checks_logins = 0
         self.cpu = CpuUse()
         self.sessions = SessionMonitor()
         self._node = node
@@ -59,14 +61,15 @@ class Activity:
             finally:
                 self.refresh()
                 self._file, self._of_former = None, self.counts
-                self.blocked = self.clients = self.clients_max = 0
+                self.blocked = self.clients = self.clients_max = self.slot_lag_s = 0
                 self._table_samples.clear()
                 self.cpu.postmaster = None
 
     def refresh(self) -> None:
         if self._file is None:
             return
-        counts, self.blocked, self.clients, self.clients_max, slow = self._file.read()
+        counts, gauges, slow = self._file.read()
+        self.blocked, self.clients, self.clients_max, self.slot_lag_s, self.checks_logins = gauges
         self.counts = self._of_former + counts
         for entry in slow:
             self._node.processor.journal.keep_slow(entry, ("database", "pid"))

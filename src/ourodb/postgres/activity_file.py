@@ -35,6 +35,8 @@ OUTCOMES: Final = ("commit", "abort")
 
 Counts = Counter[tuple[str, str | int]]
 """Counters, keyed by the names in ``COUNTERS``."""
+GAUGES: Final = 5
+"""The numbers before the counters, which ``Activity`` names."""
 COUNTERS: Final[list[tuple[str, str | int]]] = [
     ("logins", ""),
     *(("logins_refused", cause) for cause in REFUSALS),
@@ -46,7 +48,7 @@ COUNTERS: Final[list[tuple[str, str | int]]] = [
     *((group, cause) for group in ("waits", "waits_us") for cause in WAITS),
     *(("steps", step) for step in range(STEPS)),
 ]
-HEAD: Final = struct.Struct(f"=16x4Q{len(COUNTERS)}Q")
+HEAD: Final = struct.Struct(f"=16xQ{GAUGES}Q{len(COUNTERS)}Q")
 CERTIFICATE: Final = struct.Struct("=2q64s")
 """When a client's certificate expires, when it was last shown, and its name."""
 SLOW_AT: Final = HEAD.size + CERTIFICATE.size
@@ -100,12 +102,12 @@ class ActivityFile:
         self._slow_written = 0
         self._numbers = [0] * SLOW_SLOTS
 
-    def read(self) -> tuple[Counts, int, int, int, list[dict[str, Any]]]:
-        """Return the counts, the backends that wait for a row, the clients, their limit, and new slow statements."""
-        written, blocked, clients, clients_max, *counts = HEAD.unpack(self._bytes_at(0, HEAD.size))
+    def read(self) -> tuple[Counts, list[int], list[dict[str, Any]]]:
+        """Return the counts, the gauges, and new slow statements."""
+        written, *numbers = HEAD.unpack(self._bytes_at(0, HEAD.size))
         slow = self._new_slow() if written != self._slow_written else []
         self._slow_written = written
-        return Counter(dict(zip(COUNTERS, counts, strict=True))), blocked, clients, clients_max, slow
+        return Counter(dict(zip(COUNTERS, numbers[GAUGES:], strict=True))), numbers[:GAUGES], slow
 
     def client_certificate(self) -> tuple[str, int, int]:
         """Return the name and end of the client's certificate that expires first, and when it was last shown."""

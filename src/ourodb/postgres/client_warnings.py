@@ -62,7 +62,11 @@ class ClientWarnings:
         samples.append((now_ms, counts))
         while now_ms - samples[1][0] >= limits.FAILURES_WINDOW_MS:
             samples.popleft()
-        return warnings_of_clients(counts - samples[0][1], activity.clients, activity.clients_max)
+        found = warnings_of_clients(counts - samples[0][1], activity.clients, activity.clients_max)
+        if activity.slot_lag_s >= limits.SLOT_LAG_WARNING_S:
+            text = f"a replication slot is {activity.slot_lag_s // 3600} h behind, and its changes take disk space"
+            found.append((text, "Find it in pg_replication_slots. Start its reader, or drop it."))
+        return found
 
 
 def warnings_of_clients(recent: Counts, clients: int, clients_max: int) -> list[tuple[str, str]]:

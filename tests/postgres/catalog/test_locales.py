@@ -114,6 +114,18 @@ def test_an_unknown_locale_is_refused_with_advice(locale, postgres_node, connect
         rows(connect(postgres_node.postgres_url()), f"CREATE DATABASE d LOCALE '{locale}'")
 
 
+def test_a_locale_with_sources_on_the_machine_sorts_as_its_glibc_does(url, connect, tmp_path):
+    """The fetched locales are of glibc 2.28, whose Swedish takes w for v."""
+    run("localedef", "-i", "sv_SE", "-f", "UTF-8", tmp_path / "sv_SE.UTF-8")
+    variables = {"LOCPATH": str(tmp_path), "LC_ALL": "sv_SE.UTF-8"}
+    expected = subprocess.check_output(["sort"], input="Wallin\nVik\n", text=True, env=variables).split()
+    names = "unnest('{Wallin,Vik}'::text[]) name"
+    assert (
+        value(connect(url), f'SELECT array_agg(name ORDER BY name COLLATE "sv_SE.utf8") FROM {names}')
+        == expected
+    )
+
+
 @pytest.mark.gate
 def test_collations_and_settings_bring_their_locales(postgres_node, url, connect):
     session = connect(url)

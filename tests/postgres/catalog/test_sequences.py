@@ -80,3 +80,23 @@ def test_nextval_needs_rights_and_an_identity_column_does_not(url, connect):
             rows(session, f"SELECT {call}")
     with pytest.raises(psycopg2.errors.ReadOnlySqlTransaction):
         rows(connect(url), "BEGIN READ ONLY; SELECT nextval('t_id_seq')")
+
+
+@pytest.mark.gate
+@pytest.mark.parametrize(
+    "judge",
+    [
+        """CREATE FUNCTION judge() RETURNS trigger LANGUAGE plpgsql
+            AS $$BEGIN ASSERT NEW.id = currval('t_id_seq'); RETURN NEW; END$$;
+        CREATE TRIGGER judge BEFORE INSERT ON leaf FOR EACH ROW EXECUTE FUNCTION judge()""",
+        "ALTER TABLE leaf ADD CHECK (id = currval('t_id_seq'))",
+        "ALTER TABLE t ADD CHECK (id = currval('t_id_seq'))",
+    ],
+    ids=["trigger of a partition", "check of a partition", "check"],
+)
+def test_an_upsert_draws_no_number_ahead_of_code_that_asks_for_it(either_url, connect, judge):
+    cursor = connect(either_url).cursor()
+    cursor.execute("CREATE TABLE t (id bigserial, name int UNIQUE) PARTITION BY RANGE (name)")
+    cursor.execute(f"CREATE TABLE leaf PARTITION OF t DEFAULT; {judge}")
+    cursor.execute("INSERT INTO t (name) SELECT generate_series(1, 20) ON CONFLICT DO NOTHING")
+    assert cursor.rowcount == 20

@@ -14,6 +14,7 @@ from tests.backup.commands import answer, home, ouro_here
 from tests.postgres.catalog.servers import open_store, problem_of
 from tests.postgres.rings import postgres_ring
 
+from ourodb.postgres.account import options_of_trial
 from ourodb.postgres.folder import FORMAT_KEY
 from ourodb.postgres.library import header_folders
 from ourodb.testing.process import RingError, until
@@ -106,7 +107,7 @@ def test_a_new_password_lets_the_superuser_in_again(postgres_programs):
             "DROP DATABASE template0",
             'ALTER DATABASE template1 RENAME TO "-ö"',
         )
-        restart(node, "--postgres-password=new")
+        restart(node, "--postgres-password=new", *options_of_trial())
         until(lambda: node.postgres_pid or node.status()["postgres"]["failed_starts"], pause_s=0.1)
         assert (
             ring.psql("SELECT system_user", url=url.replace("postgres@", "boss:new@")) == "scram-sha-256:boss"

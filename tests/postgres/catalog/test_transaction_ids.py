@@ -12,7 +12,7 @@ from tests.postgres.rings import postgres_ring
 from ourodb.client.key_client import KeyClient
 from ourodb.postgres.xids import AFTER_FORMAT_1, APART, BLOCK, CEILING_KEY, EPOCH
 
-WRITE = "UPDATE t SET v = v + 1 RETURNING xmin::text::bigint"
+WRITE = "BEGIN; CREATE TEMP TABLE local AS SELECT; COMMIT; SELECT xmin::text::bigint FROM local"
 
 
 def set_ceiling(connection, ceiling):
@@ -24,7 +24,6 @@ def set_ceiling(connection, ceiling):
 def test_ids_rise_through_new_servers_and_wrap_around(postgres_programs, connect):
     with postgres_ring() as ring:
         one = connect(ring.postgres_url())
-        rows(one, "CREATE TABLE t AS SELECT 0 AS v")
         last = value(one, "SELECT txid_current()")
         for ceiling, first in [
             (..., 2 * APART + BLOCK),
@@ -65,7 +64,7 @@ def test_no_table_seems_near_a_wraparound(either_url, connect):
         SELECT max(greatest(age(c.relfrozenxid), age(t.relfrozenxid), mxid_age(c.relminmxid)))
         FROM pg_class c LEFT JOIN pg_class t ON t.oid = c.reltoastrelid WHERE c.relname IN ('t', 'm')"""
     assert 0 <= value(one, ages) < 1000
-    assert value(one, "SELECT least(age('0'::xid), age(xmax)) FROM t") == 2**31 - 1
+    assert value(one, "INSERT INTO t VALUES ('') RETURNING least(age('0'::xid), age(xmax))") == 2**31 - 1
 
 
 def test_raised_ids_keep_their_order_and_last(postgres_programs, connect, tmp_path):

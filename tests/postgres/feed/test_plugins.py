@@ -182,6 +182,32 @@ def test_what_the_judge_lacks_or_gets_wrong(url, connect):
 
 
 @pytest.mark.gate
+@pytest.mark.parametrize("form", ["1", "2"])
+def test_the_options_that_wal2json_has_since_its_version_2_7(url, connect, form):
+    one = connect(url)
+    run(one, "CREATE TABLE t (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE other (id int)")
+    run(one, "CREATE TABLE middle PARTITION OF t DEFAULT PARTITION BY RANGE (id)")
+    run(one, "CREATE TABLE leaf PARTITION OF middle DEFAULT")
+    create(one, "wal2json")
+    run(one, "INSERT INTO other VALUES (1)")
+    run(one, "INSERT INTO other VALUES (2); INSERT INTO t VALUES (3)")
+
+    def read(options):
+        return [json.loads(data) for (data,) in run(one, reading({"format-version": form} | options))]
+
+    def tables(messages):
+        changes = [change for message in messages for change in message.get("change", [message])]
+        return [change.get("table", change.get("action")) for change in changes]
+
+    of_root = {"add-tables": "public.t", "partition-root": "1"}
+    with_empty, without = read(of_root), read(of_root | {"include-empty-transaction": "0"})
+    assert tables(without) == {"1": ["t"], "2": ["B", "t", "C"]}[form]
+    assert with_empty[-len(without) :] == without != with_empty
+    assert "leaf" in tables(read({}))
+    run(one, "SELECT pg_drop_replication_slot(current_database())")
+
+
+@pytest.mark.gate
 def test_a_writer_on_another_server_learns_of_the_new_slot(servers):
     """That writer has seen a slot of pgoutput, for which it captures nothing of the table."""
     run(

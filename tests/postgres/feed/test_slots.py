@@ -7,6 +7,7 @@ import subprocess
 import pytest
 from tests.postgres.catalog.servers import open_store
 from tests.postgres.feed.messages import changes, create_slot, inserted, replication_cursor
+from tests.postgres.rings import metrics_of
 from tests.postgres.servers.sessions import ended, waiting
 from tests.postgres.tables.sessions import outcome, run
 
@@ -130,6 +131,19 @@ def test_only_a_slot_with_old_changes_is_lost(servers, name, all_serving):
         all_serving.psql("ALTER SYSTEM RESET ourodb.slot_timeout", "SELECT pg_reload_conf()", DROP)
     with pytest.raises(Exception, match="has lost changes"):
         changes(servers.a)
+
+
+def test_a_slot_has_no_timeout_and_its_lag_is_a_metric(servers, name, all_serving):
+    def lag_s():
+        return float(metrics_of(all_serving.nodes[1])["ouro_postgres_slot_lag_seconds"])
+
+    assert run(servers.a, "SHOW ourodb.slot_timeout") == [("0",)]
+    create_slot(servers.a)
+    run(servers.b, "INSERT INTO t VALUES (1)")
+    until(lambda: lag_s() >= 1)
+    assert changes(servers.a)
+    run(servers.a, DROP)
+    until(lambda: lag_s() == 0)
 
 
 def test_the_store_keeps_changes_only_until_the_slowest_slot_has_them(postgres_node, url, connect):

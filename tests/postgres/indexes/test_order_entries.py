@@ -238,3 +238,16 @@ def test_rows_stay_on_their_side_of_a_split_point(postgres_node, url, connect, w
             [(_, descriptor)] = store.scan(key_of(one, "t_pkey"), key_of(one, "t_pkey") + b"\0")
         assert descriptor[1] == {"C": 5, "en_US": 4}[was], change
         assert "'eu'" in str(run(one, "TABLE ourodb.shards"))
+
+
+@pytest.mark.gate
+def test_an_index_finds_what_a_scan_finds_where_icus_keys_contradict_its_comparison(url, connect):
+    cursor = connect(url).cursor()
+    cursor.execute("""CREATE COLLATION digits_last (provider = icu, locale = 'en-u-kr-latn-digit');
+        CREATE TABLE t (code text COLLATE digits_last PRIMARY KEY, copy text COLLATE digits_last);
+        CREATE INDEX ON t (copy); INSERT INTO t SELECT code, code FROM unnest('{a1,b2,10,20}'::text[]) code""")
+    found = set()
+    for column in ("code", "copy", "code || ''"):
+        cursor.execute(f"SET enable_seqscan = off; SELECT code FROM t WHERE {column} >= '10'")
+        found.add(frozenset(cursor.fetchall()))
+    assert len(found) == 1

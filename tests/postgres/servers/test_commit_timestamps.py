@@ -81,10 +81,13 @@ def test_the_record_does_not_make_a_serializable_reader_fail(sessions):
 @pytest.mark.parametrize("sessions", ["ours"], indirect=True)
 def test_servers_refuse_what_they_cannot_know(sessions):
     run(sessions.a, "CREATE TABLE t (id int PRIMARY KEY)")
-    local = value(sessions.a, "INSERT INTO t VALUES (1) RETURNING xmin")
+    run(sessions.a, "INSERT INTO t VALUES (1)")
+    bound = value(sessions.b, "SELECT xmin FROM t")
     of_catalog = "SELECT pg_xact_commit_timestamp(xmin) FROM pg_class WHERE relname = 't'"
-    for query in time_of(local), of_catalog, BY_XMIN, LAST:
+    for query in time_of(bound), of_catalog, BY_XMIN, LAST:
         assert sessions.everywhere(query) == "0A000"
+    run(sessions.c, "UPDATE t SET id = 2")
+    assert sessions.everywhere("SELECT pg_xact_commit_timestamp(xmin) <= now() FROM t") == [(True,)]
 
 
 def test_times_outlast_restarts_and_restores(ring, connect, tmp_path):

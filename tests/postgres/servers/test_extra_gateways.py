@@ -211,7 +211,13 @@ def test_an_extra_gateway_stays_with_one_of_two_servers_on_its_machine(postgres_
 def test_the_cores_of_a_machine_share_the_backends_and_stop_in_order(tmp_path, postgres_programs, connect):
     address, (cql, peer, admin) = free_network(1)
     port, log, data = free_postgres_port([address]), tmp_path / "log", f"--data={tmp_path}/data"
-    places = [f"--listen={address}", f"--cql-port={cql}", f"--peer-port={peer}", f"--admin-port={admin}"]
+    places = [
+        "--founder=on",
+        f"--listen={address}",
+        f"--cql-port={cql}",
+        f"--peer-port={peer}",
+        f"--admin-port={admin}",
+    ]
     process = start_node(["serve", "--cores=2", f"--postgres={port}", data, *places], log, os.environ)
     try:
         until(lambda: process.poll() is not None or "clients connect to" in log.read_text(), log.read_text)

@@ -107,11 +107,9 @@ def test_nowait_and_skip_locked_see_the_holder_until_its_client_has_the_end(anyw
 
 
 def test_servers_begin_their_transaction_ids_far_apart(servers):
-    """Else an update ``WHERE xmin = ...`` would miss the write of another server."""
-    run(servers.a, "CREATE TABLE marks ()")
-    xids = sorted(
-        int(run(each, "INSERT INTO marks DEFAULT VALUES RETURNING xmin")[0][0]) for each in servers.all
-    )
+    """Else the rows that two servers have added to a catalog would seem to be of one transaction."""
+    made = "CREATE TABLE t{0} (); COMMIT; SELECT xmin FROM pg_class WHERE relname = 't{0}'"
+    xids = sorted(int(run(each, made.format(number))[0][0]) for number, each in enumerate(servers.all))
     assert min(xids[1] - xids[0], xids[2] - xids[1]) > 1_000_000
 
 

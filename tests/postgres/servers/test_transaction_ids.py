@@ -1,11 +1,10 @@
-"""Transaction ids, snapshots and xmin over all servers. If this fails, an outbox or a sync loses rows."""
+"""Transaction ids, snapshots and xmin over all servers. If this fails, an outbox loses rows."""
 
 from __future__ import annotations
 
 from contextlib import closing
 from pathlib import Path
 
-import psycopg2
 import pytest
 from tests.backup.commands import answer, home, ouro_here
 from tests.postgres.catalog.servers import value
@@ -26,7 +25,6 @@ TRIGGER = """
     CREATE FUNCTION judge() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN ASSERT {}; RETURN NULL; END';
     CREATE TRIGGER judge AFTER INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION judge()
 """
-WRITE = "UPDATE t SET n = n + 1 RETURNING xmin::text::bigint"
 
 
 def test_ids_rise_and_all_servers_know_their_outcomes(anywhere):
@@ -152,16 +150,22 @@ def test_xmins_from_before_and_after_a_trigger_asks_stay_valid(anywhere, audit):
     assert anywhere.everywhere("SELECT id, xmin FROM t ORDER BY id") == first[:1] + second + third
 
 
-@pytest.mark.gate
-def test_a_trigger_may_not_order_its_rows_xmin(servers):
-    """History triggers look for it between a snapshot's bounds, and would take the wrong rows for their own."""
-    run(servers.a, TABLE)
-    for condition, expected in {
-        "OLD.xmin::text >= txid_snapshot_xmin(txid_current_snapshot())::text": "0A000",
-        '(SELECT age(new."xmin")) < 9': "0A000",
-        "age(NEW.xmin) = 0 AND 0 = age(NEW.xmin) AND EXISTS (SELECT FROM t WHERE xmin = NEW.xmin)": 1,
-    }.items():
-        assert outcome(servers.a, f"{TRIGGER.format(condition)}; INSERT INTO t VALUES (1)") == expected
+@pytest.mark.gate("ours")
+def test_a_history_trigger_knows_the_rows_of_its_transaction(anywhere):
+    """It looks for the old row's xmin between a snapshot's bounds."""
+    is_own = "(OLD.xmin::text::bigint >= txid_snapshot_xmin(txid_current_snapshot()) % (1::bigint << 32))"
+    run(anywhere.a, f"{TABLE}; INSERT INTO t VALUES (1, 0)")
+    run(anywhere.a, TRIGGER.format(f"TG_OP = ''INSERT'' OR {is_own} = (NEW.n > 1)"))
+    assert outcome(anywhere.b, "UPDATE t SET n = 1; UPDATE t SET n = 2") == 1
+
+
+def test_a_history_trigger_knows_the_last_commit_of_another_server(anywhere):
+    """It takes the snapshot first, as temporal_tables does. The writer's bound may be older than that commit's id."""
+    lowest = "txid_snapshot_xmin(txid_current_snapshot()) % (1::bigint << 32)"
+    run(anywhere.a, f"{TABLE}; INSERT INTO t VALUES (1, 0); CREATE TABLE other (); SELECT xmin FROM t")
+    run(anywhere.a, TRIGGER.format(f"TG_OP = ''INSERT'' OR {lowest} > OLD.xmin::text::bigint"))
+    for session in anywhere.all * 2:
+        assert outcome(session, "INSERT INTO other DEFAULT VALUES; UPDATE t SET n = n + 1") == 1
 
 
 def test_triggers_foreign_keys_and_upserts_know_their_own_rows(anywhere):
@@ -194,71 +198,6 @@ def test_the_feed_has_ids_that_snapshots_can_judge(servers):
     assert value(servers.c, "SELECT xmin FROM t") == xid
 
 
-def test_an_order_by_a_copy_of_xmin_is_refused(servers):
-    run(
-        servers.a,
-        f"""{TABLE}; INSERT INTO t VALUES (1);
-        CREATE FUNCTION is_new(x xid) RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN age(x) < 5; END';
-        CREATE FUNCTION version_of(int) RETURNS xid RETURN (SELECT xmin FROM t WHERE id = $1)""",
-    )
-    run(servers.b, "SELECT is_new('5')")  # The session caches the function's plan.
-    block = "DO $$DECLARE v xid; r record; BEGIN {}; END$$".format
-    for query in (
-        "SELECT FROM t WHERE is_new(xmin)",
-        "SELECT FROM t ORDER BY version_of(id)::text::bigint",
-        block("SELECT xmin INTO v FROM t; ASSERT v::text::bigint > 5"),
-        block("FOR r IN EXECUTE 'SELECT xmin AS x FROM t' LOOP PERFORM age(r.x); END LOOP"),
-        "CREATE TEMP TABLE copied AS SELECT xmin AS x FROM t; SELECT max(x::text::bigint) FROM copied",
-    ):
-        assert outcome(servers.b, query) == "0A000", query
-    run(servers.b, block("SELECT xmin INTO v FROM t; UPDATE t SET id = 2 WHERE xmin = v; ASSERT FOUND"))
-    assert value(servers.b, "SELECT max(age(datfrozenxid)) FROM pg_database") >= 0
-    assert value(servers.b, "SELECT count(age(backend_xmin)) FROM pg_stat_activity") >= 0
-    run(servers.c, block("SELECT datfrozenxid INTO v FROM pg_database; ASSERT age(v) >= 0"))
-
-
-def test_an_order_by_xmin_is_refused_and_equality_is_not(servers):
-    run(
-        servers.a,
-        f"""{TABLE}; CREATE VIEW v AS SELECT id, xmin::text::bigint AS x FROM t; CREATE TEMP TABLE local ();
-        CREATE FUNCTION is_new(xid) RETURNS bool STABLE RETURN $1::text::bigint > 5""",
-    )
-    for query in (
-        "SELECT FROM t WHERE xmin::text::bigint BETWEEN 5 AND 9",
-        "SELECT FROM t ORDER BY xmin::text",
-        "SELECT age(xmin) FROM t",
-        "SELECT FROM t WHERE is_new(xmin)",
-        "SELECT pg_visible_in_snapshot(xmin::text::xid8, pg_current_snapshot()) FROM t",
-        "SELECT txid_status(x) FROM v",
-        "SELECT max(x % 99) FROM v",
-        "SELECT FROM v ORDER BY CASE id WHEN 5 THEN x END",
-        "SELECT txid_current() - x FROM v",
-        "SELECT rank() OVER (ORDER BY x) FROM v",
-        "SELECT array_agg(id ORDER BY x) FROM v",
-        "SELECT FROM v WHERE (x, id) > (5, 5)",
-        "SELECT FROM v WHERE x <@ int8range(5, 9)",
-        "SELECT FROM v GROUP BY x HAVING x > 5",
-        "SELECT FROM v FULL JOIN v w USING (x) WHERE EXISTS (SELECT WHERE x > 5)",
-        "SELECT 5 < ANY (SELECT x FROM v)",
-        "SELECT 1 UNION SELECT x FROM v ORDER BY 1",
-        "WITH w AS (DELETE FROM v RETURNING x) SELECT greatest((SELECT x FROM w), 5)",
-    ):
-        with pytest.raises(
-            psycopg2.errors.FeatureNotSupported, match="Add a column with DEFAULT pg_current_xact_id"
-        ):
-            run(servers.a, query)
-    for query in (
-        "SELECT x FROM v WHERE x IN (5, 6) AND id > 5 ORDER BY id",
-        "SELECT FROM t WHERE xmin::text::bigint >= 0 ORDER BY xmin = '5'",
-        "SELECT FROM v GROUP BY x HAVING count(x) > 1",
-        "SELECT count(x) OVER () > 1 FROM v ORDER BY CASE x WHEN 5 THEN 1 END",
-        "SELECT FROM t WHERE 0 = age(xmin)",
-        "SELECT x FROM v UNION ALL SELECT (SELECT w.x FROM v w WHERE w.id > v.id) FROM v",
-        "SELECT FROM local, pg_class WHERE age(local.xmin) < age(pg_class.xmin)",
-    ):
-        assert not run(servers.a, query)
-
-
 @pytest.fixture(scope="module")
 def lone(postgres_programs):
     """All of its nodes serve, which is one. Its tests change its counter, and count its requests."""
@@ -287,31 +226,27 @@ def test_only_a_transaction_that_asks_sends_more(lone, connect):
 
     assert requests("txid_current()") > 1
     before = value(session, XMAX)
-    until(lambda: requests("n") == requests("xmin") == 1)
+    until(lambda: requests("n") == 1)
     assert value(session, XMAX) == before, "a commit has taken an id"
+    run(session, "CREATE TABLE synced (); SELECT xmin FROM synced")
+    before = value(session, XMAX)
+    until(lambda: requests("n") == 1)
+    assert value(session, XMAX) == before, "a commit has paid for another table's xmin"
 
 
 def test_equal_ids_of_two_transactions_do_no_harm(lone, connect):
     session, other = connect(lone.postgres_url()), connect(lone.postgres_url())
-    stored = "SELECT xmin::text::bigint FROM t"
-    version = value(other, WRITE)
-    set_next_xid(session, version)
-    assert value(session, "SELECT xmin = pg_current_xact_id()::xid FROM t") is False
-    set_next_xid(session, version)
-    assert value(session, f"BEGIN; {ASK}") % EPOCH == version
-    assert value(session, OWN) == 0
-    run(session, f"{WRITE}; COMMIT")
-    assert value(other, stored) != version
+    catalog = "SELECT xmin::text::bigint FROM pg_class WHERE relname = 'made'"
+    local = 0
+    while local % 2 == 0:
+        run(other, "DROP TABLE IF EXISTS made; CREATE TABLE made ()")
+        local = value(other, catalog)
+    set_next_xid(session, local - 1)
+    assert value(session, f"BEGIN; {ASK}") % EPOCH == local != value(session, catalog)
+    run(session, "COMMIT")
 
-    local = value(other, "BEGIN; INSERT INTO t VALUES (2) RETURNING xmin::text::bigint")
-    set_next_xid(session, local)
-    assert value(session, f"{ASK}; {WRITE}") == local
-    assert run(other, "SELECT id FROM t WHERE age(xmin) = 0") == [(2,)]
-    run(other, f"DELETE FROM t WHERE id = 2; {WRITE}; COMMIT")
-    assert value(other, stored) != local
-
-    set_next_xid(session, EPOCH - 1)
-    assert [value(session, ASK) % EPOCH for _ in range(2)] == [EPOCH - 1, 3]
+    set_next_xid(session, EPOCH - 2)
+    assert [value(session, ASK) % EPOCH for _ in range(2)] == [EPOCH - 1, 5]
 
 
 def test_ids_rise_through_restarts_and_restores(lone, connect, tmp_path):

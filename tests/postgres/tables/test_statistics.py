@@ -82,5 +82,13 @@ def test_a_rescan_repeats_its_sample(either_url, connect) -> None:
     run(one, f"CREATE EXTENSION tsm_system_rows; {TABLE}; INSERT INTO t SELECT generate_series(1, 5000)")
     for method in ("SYSTEM (20)", "system_rows (10)"):
         rescans = f"SELECT DISTINCT (SELECT sum(id) + 0 * n FROM t TABLESAMPLE {method}) FROM generate_series(1, 12) n"
-        # A flush may move the blocks during one of the attempts.
-        assert any(len(run(one, rescans)) == 1 for _ in range(5)), method
+        assert len(run(one, rescans)) == 1, method
+
+
+def test_a_rescan_repeats_its_sample_after_the_table_has_grown(either_url, connect) -> None:
+    one, other = connect(either_url), connect(either_url)
+    run(one, f"{TABLE}; INSERT INTO t SELECT 8 * generate_series(1, 5000)")
+    rescans = "SELECT (SELECT sum(id) + 0 * n FROM t TABLESAMPLE SYSTEM (20)) FROM generate_series(1, 2) n"
+    first = run(one, f"BEGIN; DECLARE sums CURSOR FOR {rescans}; FETCH sums")
+    run(other, "INSERT INTO t SELECT n FROM generate_series(1, 40000) n WHERE n % 8 > 0")
+    assert run(one, "FETCH sums") == first

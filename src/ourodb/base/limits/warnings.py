@@ -25,6 +25,8 @@ LOGINS_REFUSED_WARNING_FRACTION: Final = 0.1
 STATEMENTS_FAILED_WARNING_FRACTION: Final = 0.01
 """They must also be more than this share of all logins, or of all statements."""
 
+SLOT_LAG_WARNING_S: Final = 3_600
+"""A replication slot that is so far behind may have lost its reader."""
 CONNECTIONS_WARNING_FRACTION: Final = 0.9
 """A server is nearly full when this share of its connections for ordinary roles is in use."""
 

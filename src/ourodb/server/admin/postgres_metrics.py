@@ -141,4 +141,9 @@ def of_activity(activity: Activity) -> list[Family]:
         counted("waits", "Completed waits of PostgreSQL sessions for storage, by cause.", "cause", WAITS),
         Family("counter", "ouro_postgres_wait_seconds", "Time in completed waits.", ("cause",), waited),
         gauge("ouro_postgres_blocked", "Sessions that wait for another transaction's row.", activity.blocked),
+        gauge(
+            "ouro_postgres_slot_lag_seconds",
+            "Age of the oldest change that a replication slot has yet to confirm.",
+            activity.slot_lag_s,
+        ),
     ]

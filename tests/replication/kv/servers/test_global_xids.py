@@ -6,6 +6,7 @@ import pytest
 from tests.harness.seated import Client, Serving
 
 from ourodb.base import limits
+from ourodb.replication.kv.gateway.servers.global_xids import take_xid
 from ourodb.replication.kv.messages.protocol import (
     ABORTED_XIDS,
     BEGIN_XID,
@@ -40,9 +41,22 @@ def test_waiters_share_a_commit_and_one_that_leaves_keeps_no_id(many: Serving) -
     leaver.close()
     holder.commit({})
     answers = [client.wait(number) for client, number in zip(clients, numbers, strict=True)]
-    assert sorted(int.from_bytes(answer.cells[0]) for answer in answers) == list(range(10, 18))
+    assert sorted(int.from_bytes(answer.cells[0]) for answer in answers) == list(range(11, 27, 2))
     assert len({answer.moment for answer in answers}) == 2
-    assert stored(holder, OPEN_XIDS) == list(range(10, 18))
+    assert stored(holder, OPEN_XIDS) == list(range(11, 27, 2))
+
+
+@pytest.mark.parametrize(
+    ("counter", "taken"),
+    [
+        (10, (11, 12)),
+        (11, (13, 14)),
+        (2**32 - 2, (2**32 - 1, 2**32 + 4)),
+        (2**32 - 1, (2**32 + 5, 2**32 + 6)),
+    ],
+)
+def test_no_value_of_the_counter_is_given_out_also_an_older_releases_odd_one(counter, taken) -> None:
+    assert take_xid(counter) == taken
 
 
 def test_an_abort_yields_to_a_commit_that_has_locked_the_id(many: Serving) -> None:
@@ -60,9 +74,9 @@ def test_old_aborts_and_orphans_go_without_a_reader(many: Serving) -> None:
     for client in (aborted, orphan, running):
         client.ok(BEGIN_XID)
     aborted.ok(END_XID, flags=GIVE_UP)
-    assert stored(aborted, ABORTED_XIDS) == [10]
+    assert stored(aborted, ABORTED_XIDS) == [11]
     many.end_seat(4)
     (late,) = clients_from(many, 20 + limits.XID_OUTCOMES_KEPT, 1)
     late.ok(BEGIN_XID, flags=GIVE_UP)
     many.world.run_until(lambda: False, 2)
-    assert (stored(late, ABORTED_XIDS), stored(late, OPEN_XIDS)) == ([11], [12])
+    assert (stored(late, ABORTED_XIDS), stored(late, OPEN_XIDS)) == ([13], [15])

@@ -11,6 +11,7 @@
 #include "../base/builtins.h"
 #include "../transaction/global_xids.h"
 
+#include "access/sysattr.h"
 #include "access/transam.h"
 #include "nodes/primnodes.h"
 #include "utils/fmgroids.h"
@@ -24,9 +25,15 @@ static bool needs_no_freezing(PG_FUNCTION_ARGS) {
     return IsA(argument, Var) ? ((Var *)argument)->varattnosyn >= 0 : !IsA(argument, Const);
 }
 
+static bool takes_xmin(PG_FUNCTION_ARGS) {
+    Node *call = fcinfo->flinfo->fn_expr;
+    Var *column = call && IsA(call, FuncExpr) ? linitial(((FuncExpr *)call)->args) : NULL;
+    return column && IsA(column, Var) && column->varattnosyn == MinTransactionIdAttributeNumber;
+}
+
 static Datum age(PG_FUNCTION_ARGS) {
     if (needs_no_freezing(fcinfo)) return Int32GetDatum(0);
-    return Int32GetDatum(global_xid_age(PG_GETARG_TRANSACTIONID(0)));
+    return Int32GetDatum(global_xid_age(PG_GETARG_TRANSACTIONID(0), takes_xmin(fcinfo)));
 }
 
 static Datum multixact_age(PG_FUNCTION_ARGS) { return needs_no_freezing(fcinfo) ? Int32GetDatum(0) : mxid_age(fcinfo); }

@@ -14,6 +14,7 @@
 #include "queue_joins.h"
 #include "row_buffers.h"
 
+#include "access/table.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
@@ -23,10 +24,12 @@
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
+#include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
+#include "utils/typcache.h"
 
 /* A walk down a plan, in search of the nodes that ask `sought` for rows. */
 typedef struct {
@@ -216,8 +219,18 @@ static bool has_effects(Oid function, void *context) {
     }
 }
 
+static bool has_volatile_check(Oid domain) {
+    DomainConstraintRef *checks = palloc_object(DomainConstraintRef);
+    InitDomainConstraintRef(domain, checks, CurrentMemoryContext, false);
+    foreach_ptr(DomainConstraintState, check, checks->constraints) {
+        if (contain_volatile_functions((Node *)check->check_expr)) return true;
+    }
+    return false;
+}
+
 static bool expression_has_effects(Node *node, Search *search) {
     if (!node) return false;
+    if (search->draws_ahead && IsA(node, CoerceToDomain) && has_volatile_check(exprType(node))) return true;
     if (IsA(node, NextValueExpr)) return has_effects(F_NEXTVAL, search);
     return check_functions_in_node(node, has_effects, search) ||
            expression_tree_walker(node, expression_has_effects, search);
@@ -398,12 +411,28 @@ static bool meets_other_change(const Search *search, PlanState *node) {
     return false;
 }
 
+/* Whether writing a row may run code that calls currval(). A partition that is busy isn't waited for, and counts. */
+static bool may_see_numbers(Oid oid, int events) {
+    if (!ConditionalLockRelationOid(oid, AccessShareLock)) return true;
+    Relation table = try_table_open(oid, NoLock);
+    bool may_see = table && runs_users_code_for_rows(&(ResultRelInfo){.ri_TrigDesc = table->trigdesc}, events);
+    const TupleConstr *constraints = table ? RelationGetDescr(table)->constr : NULL;
+    for (int i = 0; constraints && i < constraints->num_check; i++)
+        may_see |= contain_volatile_functions(stringToNode(constraints->check[i].ccbin));
+    if (table) table_close(table, NoLock);
+    UnlockRelationOid(oid, AccessShareLock);
+    return may_see;
+}
+
 static bool node_has_effects(PlanState *node, Search *search) {
     if (IsA(node, CustomScanState) || expression_has_effects((Node *)expressions_of(node->plan), search)) return true;
     if (search->is_streamed && meets_other_change(search, node)) return true;
     if (!IsA(node, ModifyTableState)) return false;
     ModifyTableState *change = (ModifyTableState *)node;
     int events = events_of((ModifyTable *)node->plan);
+    foreach_oid(table, search->draws_ahead ? tables_locked_by(node) : NIL) {
+        if (may_see_numbers(table, events)) return true;
+    }
     for (int i = 0; i < change->mt_nrels; i++) {
         if (runs_users_code_for_rows(&change->resultRelInfo[i], events)) return true;
     }

@@ -13,6 +13,7 @@
 #include "../transaction/oids.h"
 #include "../transaction/row_counts.h"
 #include "../transaction/statement.h"
+#include "../transaction/xmin_marks.h"
 #include "../write/builds.h"
 #include "../write/modify.h"
 #include "../write/row_movement.h"
@@ -61,7 +62,8 @@ static TableScanDesc begin_scan(Relation table, Snapshot snapshot, int key_count
 static void rescan(TableScanDesc scan, ScanKey keys, bool sets_options, bool has_strategy, bool syncs, bool by_page) {
     cursor_reset(((TableScan *)scan)->cursor);
     bitmap_scan_reset((TableScan *)scan);
-    if (scan->rs_flags & SO_TYPE_SAMPLESCAN) *((TableScan *)scan)->sample = (Sample){0};
+    Sample *sample = ((TableScan *)scan)->sample;
+    if (sample) *sample = (Sample){.basis = sample->basis};
 }
 
 static void end_scan(TableScanDesc scan) {
@@ -230,6 +232,7 @@ static void create_storage(Relation table, const RelFileLocator *locator, char p
     *frozen = InvalidTransactionId;
     *oldest_multi = InvalidMultiXactId;
     smgrclose(RelationCreateStorage(*locator, persistence, true));
+    if (persistence != RELPERSISTENCE_TEMP) xmin_marks_before_new_table();
     buffer_make_space(space);
     if (persistence != RELPERSISTENCE_TEMP) descriptor_give_to_table(table, *locator);
     buffer_space(space)->past = PAST_NONE;

@@ -87,6 +87,8 @@ static struct {
     Counter blocked; /* The backends in a WAIT_TRANSACTION. */
     Counter clients;
     int64 clients_max; /* For ordinary roles. */
+    int64 slot_lag_s;
+    int64 checks_logins;
     Counter logins;
     Counter refusals[lengthof(REFUSALS)];
     Counter hits;
@@ -104,6 +106,9 @@ static struct {
     TableSlot tables[TABLE_SLOTS];
     StatementStats statements;
 } *shared;
+
+/* The first rules are read before the file is mapped. */
+static bool checks_logins;
 
 /* A statement is counted only at the next message, since its commit may follow its CommandComplete. */
 static struct {
@@ -154,6 +159,15 @@ void activity_end_wait(void) {
     add(&shared->waits[wait_cause], 1);
     add(&shared->waits_us[wait_cause], TimestampDifferenceMicroseconds(wait_since, GetCurrentTimestamp()));
     wait_cause = WAIT_NONE;
+}
+
+void activity_note_slot_lag(int64 seconds) {
+    if (shared) shared->slot_lag_s = seconds;
+}
+
+void activity_note_rules(bool check_logins) {
+    checks_logins = check_logins;
+    if (shared) shared->checks_logins = check_logins;
 }
 
 /* While other tables keep all its slots busy, a table isn't counted. The node sums one that has several. */
@@ -329,6 +343,7 @@ void activity_init(void) {
     if (lseek(file, 0, SEEK_END) != sizeof *shared) elog(FATAL, "the file for the node's metrics has another layout");
     close(file);
     shared->clients_max = MaxConnections - SuperuserReservedConnections - ReservedConnections;
+    shared->checks_logins = checks_logins;
     next_log_hook = emit_log_hook;
     emit_log_hook = on_log;
     session_monitor_init();

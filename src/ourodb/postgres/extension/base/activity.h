@@ -26,6 +26,12 @@ typedef enum { ROWS_READ, ROWS_WRITTEN, ROW_USES } RowUse;
 /* Counts rows for the list of the hottest tables. */
 void activity_count_rows(Relation table, RowUse use, int count);
 
+/* Notes how far the slowest replication slot is behind. */
+void activity_note_slot_lag(int64 seconds);
+
+/* Notes whether the rules for logins keep anybody out. The node then does so at its other ports. */
+void activity_note_rules(bool check_logins);
+
 /* The keys and spans that this backend has found in the cache, and those that it has missed. */
 typedef struct {
     uint64 hits;

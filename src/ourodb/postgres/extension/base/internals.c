@@ -265,7 +265,6 @@ static const struct {
     BUILTIN(F_PG_BACKEND_PID, pg_backend_pid),
     BUILTIN(F_PG_STAT_GET_ACTIVITY, pg_stat_get_activity),
     BUILTIN(F_PG_STAT_GET_PROGRESS_INFO, pg_stat_get_progress_info),
-    BUILTIN(F_PG_STAT_GET_WAL_SENDERS, pg_stat_get_wal_senders),
     BUILTIN(F_PG_STAT_GET_DB_NUMBACKENDS, pg_stat_get_db_numbackends),
     BUILTIN(F_PG_STAT_CLEAR_SNAPSHOT, pg_stat_clear_snapshot),
     BUILTIN(F_PG_STAT_GET_BACKEND_IDSET, pg_stat_get_backend_idset),
@@ -321,7 +320,16 @@ static const struct {
     BUILTIN(F_PG_STAT_GET_LAST_AUTOANALYZE_TIME, pg_stat_get_last_autoanalyze_time),
     BUILTIN(F_PG_STAT_RESET, pg_stat_reset),
     BUILTIN(F_PG_STAT_RESET_SINGLE_TABLE_COUNTERS, pg_stat_reset_single_table_counters),
+    BUILTIN(F_PG_STAT_RESET_SINGLE_FUNCTION_COUNTERS, pg_stat_reset_single_function_counters),
+    /* io_counters.c: the counters are sums over all servers. */
+    BUILTIN(F_PG_STAT_GET_IO, pg_stat_get_io),
+    BUILTIN(F_PG_STAT_RESET_SHARED, pg_stat_reset_shared),
+    /* wal_senders.c: a subscriber may read from any server. */
+    BUILTIN(F_PG_STAT_GET_WAL_SENDERS, pg_stat_get_wal_senders),
     /* database_counters.c: the counters are sums over all servers. */
+    BUILTIN(F_PG_STAT_GET_FUNCTION_CALLS, pg_stat_get_function_calls),
+    BUILTIN(F_PG_STAT_GET_FUNCTION_TOTAL_TIME, pg_stat_get_function_total_time),
+    BUILTIN(F_PG_STAT_GET_FUNCTION_SELF_TIME, pg_stat_get_function_self_time),
     BUILTIN(F_PG_STAT_GET_DB_STAT_RESET_TIME, pg_stat_get_db_stat_reset_time),
     BUILTIN(F_PG_STAT_GET_DB_XACT_COMMIT, pg_stat_get_db_xact_commit),
     BUILTIN(F_PG_STAT_GET_DB_XACT_ROLLBACK, pg_stat_get_db_xact_rollback),

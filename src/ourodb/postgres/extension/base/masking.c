@@ -7,6 +7,7 @@
 
 #include <stdbool.h>
 #include <string.h>
+#include <strings.h>
 
 static bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
@@ -59,11 +60,30 @@ static char *after_token(char *at, char *mask) {
     return is_letter(*at) ? after_word(at, '$') : at + 1;
 }
 
+/* How far a statement has come towards the value of a setting, which may be written as a name: SET app.token = abc. */
+typedef enum { AT_START, IN_DEFINITION, AFTER_SET, IN_VALUE, ELSEWHERE } Place;
+
+static bool is_word(const char *at, const char *end, const char *word) {
+    return (size_t)(end - at) == strlen(word) && strncasecmp(at, word, end - at) == 0;
+}
+
+/* The SET of an UPDATE assigns columns, whose names stay. */
+static Place after(Place place, const char *at, const char *end) {
+    if (*at == ';') return AT_START;
+    if (place <= IN_DEFINITION && is_word(at, end, "set")) return AFTER_SET;
+    if (place == AFTER_SET && (*at == '=' || is_word(at, end, "to"))) return IN_VALUE;
+    if (place != AT_START || !is_letter(*at)) return place;
+    return is_word(at, end, "alter") || is_word(at, end, "create") ? IN_DEFINITION : ELSEWHERE;
+}
+
 void mask_literals(char *text) {
     char *kept = text;
+    Place place = AT_START;
     while (*text) {
         char mask;
         char *end = after_token(text, &mask);
+        if (place == IN_VALUE && (*text == '"' || is_letter(*text))) mask = '?';
+        place = after(place, text, end);
         if (mask) *kept++ = mask;
         else kept = (char *)memmove(kept, text, end - text) + (end - text);
         text = end;

@@ -2,7 +2,7 @@
 
 #pragma once
 
-/* Replaces each string and number by ?, and each comment by a blank, in place. The text may be cut off anywhere.
- * It neither allocates nor raises, so it may run after a commit, and inside an error's report.
+/* Replaces each string, number and value of a setting by ?, and each comment by a blank, in place. The text may be cut
+ * off anywhere. It neither allocates nor raises, so it may run after a commit, and inside an error's report.
  */
 void mask_literals(char *text);

@@ -5,6 +5,7 @@
 #include "styles.h"
 
 #include "access/htup_details.h"
+#include "catalog/partition.h"
 #include "catalog/pg_namespace.h"
 #include "catalog/pg_type.h"
 #include "libpq/pqformat.h"
@@ -55,7 +56,12 @@ static void write_table(StringInfo to, Relation table) {
     Bitmapset *primary_key = RelationGetIndexAttrBitmap(table, INDEX_ATTR_BITMAP_PRIMARY_KEY);
     add_text(to, get_namespace_name(RelationGetNamespace(table)));
     add_text(to, RelationGetRelationName(table));
-    pq_sendbyte(to, is_full);
+    List *ancestors = table->rd_rel->relispartition ? get_partition_ancestors(RelationGetRelid(table)) : NIL;
+    pq_sendbyte(to, (is_full ? TABLE_HAS_FULL_IDENTITY : 0) | (ancestors ? TABLE_HAS_ROOT : 0));
+    if (ancestors) {
+        add_text(to, get_namespace_name(get_rel_namespace(llast_oid(ancestors))));
+        add_text(to, get_rel_name(llast_oid(ancestors)));
+    }
     for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
         Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), i);
         int member = column->attnum - FirstLowInvalidHeapAttributeNumber;
@@ -127,7 +133,12 @@ Definition definition_read(Bytes stored, List *search_path) {
     initReadOnlyStringInfo(&from, (char *)stored.data, stored.length);
     Definition table = {.schema = pq_getmsgrawstring(&from)};
     table.name = pq_getmsgrawstring(&from);
-    table.has_identity = pq_getmsgbyte(&from);
+    int flags = pq_getmsgbyte(&from);
+    table.has_identity = flags & TABLE_HAS_FULL_IDENTITY;
+    if (flags & TABLE_HAS_ROOT) {
+        table.root.schema = pq_getmsgrawstring(&from);
+        table.root.name = pq_getmsgrawstring(&from);
+    }
     while (from.cursor < from.len) {
         DefinedColumn *column = read_column(&from, search_path);
         table.has_identity |= (column->flags & COLUMN_IN_IDENTITY) != 0;

@@ -1,7 +1,8 @@
 /* A table's *definition*: what test_decoding and wal2json print of it. The writer of a change stores it along, since a
  * reader has no catalog of the past. It is a stored format, in the manner of records.h:
  *
- *   definition  schema | name | u8 whether the replica identity is FULL | its columns, without the dropped ones
+ *   definition  schema | name | u8 its TableFlags | for a partition, its root's schema and name |
+ *               its columns, without the dropped ones
  *   column      u16 position in the table's rows | u8 its ColumnFlags | name | default, or nothing | type,
  *               and for a domain its base type
  *   type        u32 OID | schema, or nothing for pg_catalog | its name in SQL | that with its modifier, or nothing if it
@@ -15,6 +16,8 @@
 #include "lib/stringinfo.h"
 #include "nodes/pg_list.h"
 #include "utils/relcache.h"
+
+typedef enum { TABLE_HAS_FULL_IDENTITY = 1, TABLE_HAS_ROOT = 2 } TableFlags;
 
 typedef enum {
     COLUMN_IN_IDENTITY = 1,
@@ -42,6 +45,12 @@ typedef struct {
 typedef struct {
     const char *schema;
     const char *name;
+} TableName;
+
+typedef struct {
+    const char *schema;
+    const char *name;
+    TableName root; /* Of a partition's tree; else nulls. */
     bool has_identity;
     bool has_primary_key;
     List *columns;

@@ -2,6 +2,7 @@
 
 #include "trimmer.h"
 
+#include "../base/activity.h"
 #include "../base/servers.h"
 #include "../base/workers.h"
 #include "../format/rows.h"
@@ -23,7 +24,8 @@ static int timeout_s;
 
 void trimmer_init(void) {
     DefineCustomIntVariable("ourodb.slot_timeout", "Invalidates a replication slot that lags by more than this time.",
-                            NULL, &timeout_s, SECS_PER_DAY, 1, PG_INT32_MAX, PGC_SIGHUP, GUC_UNIT_S, NULL, NULL, NULL);
+                            "With 0, only a full disk does.", &timeout_s, 0, 0, PG_INT32_MAX, PGC_SIGHUP, GUC_UNIT_S,
+                            NULL, NULL, NULL);
 }
 
 static bool fills_disk(const Slot *slot) {
@@ -45,9 +47,10 @@ static Moment oldest_needed(const Slot *slot, Moment now) {
     return now;
 }
 
-static bool is_too_far_behind(const Slot *slot, Moment now) {
-    int64 behind_s = (now - oldest_needed(slot, now)) / USECS_PER_SEC;
-    return behind_s >= timeout_s || (behind_s >= FULL_DISK_SECONDS && fills_disk(slot));
+static int64 seconds_behind(const Slot *slot, Moment now) { return (now - oldest_needed(slot, now)) / USECS_PER_SEC; }
+
+static bool is_too_far_behind(const Slot *slot, int64 behind_s) {
+    return (timeout_s > 0 && behind_s >= timeout_s) || (behind_s >= FULL_DISK_SECONDS && fills_disk(slot));
 }
 
 /* No slot of the database needs the commits up to the result. One that the list lacks begins after `now`. */
@@ -105,17 +108,23 @@ static void delete_orphans(List *slots, Moment now) {
     }
 }
 
-/* Trims the feed once, and returns whether any slot lives. */
+/* Trims the feed once, and returns whether any slot lives. Each server measures the lag, for its own node's metrics. */
 static bool trim(void) {
     Pair turn = {.key = feed_prefix(FEED_TRIMMER)};
-    if (!gateway_lock(CONNECTION_REPAIRS, &turn, 1, LockTupleExclusive, FLAG_NO_WAIT)) return true;
+    bool has_turn = gateway_lock(CONNECTION_REPAIRS, &turn, 1, LockTupleExclusive, FLAG_NO_WAIT);
     Moment now = moment_durable();
     List *slots = slots_read();
     bool is_needed = false;
+    int64 longest_s = 0;
     foreach_ptr(Slot, slot, slots) {
-        is_needed |= !slot->is_lost;
-        if (!slot->is_lost && is_too_far_behind(slot, now)) slot_lose(slot);
+        if (slot->is_lost) continue;
+        is_needed = true;
+        int64 behind_s = seconds_behind(slot, now);
+        longest_s = Max(longest_s, behind_s);
+        if (has_turn && is_too_far_behind(slot, behind_s)) slot_lose(slot);
     }
+    activity_note_slot_lag(longest_s);
+    if (!has_turn) return true;
     delete_records(slots, now);
     delete_orphans(slots, now);
     return is_needed;

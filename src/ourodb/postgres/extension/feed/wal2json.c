@@ -86,8 +86,9 @@ static void add_value(const Object *object, const DefinedColumn *column, Oid typ
 }
 
 static void add_table(Object *object, const Definition *table) {
-    if (object->options->has_schemas) escape_json(member(object, "schema"), table->schema);
-    escape_json(member(object, "table"), table->name);
+    TableName name = json_options_name(object->options, table);
+    if (object->options->has_schemas) escape_json(member(object, "schema"), name.schema);
+    escape_json(member(object, "table"), name.name);
 }
 
 static void add_message(Object *object, const FeedMessage *message) {
@@ -209,7 +210,7 @@ static void begin_transaction_object(Decoder *decoder) {
     if (options->has_timestamp) escape_json(member(&object, "timestamp"), decoded_commit_time(decoder));
     if (options->has_origin) appendStringInfoChar(member(&object, "origin"), '0');
     appendStringInfoChar(member(&object, "change"), '[');
-    send_chunk(plugin);
+    if (options->has_empty_transactions) send_chunk(plugin);
 }
 
 static void close_changes(const JsonOptions *options, StringInfo text, bool breaks_line) {
@@ -220,11 +221,13 @@ static void close_changes(const JsonOptions *options, StringInfo text, bool brea
 
 static void end_transaction_object(Decoder *decoder) {
     Wal2json *plugin = (Wal2json *)decoder;
+    if (!plugin->has_changes && !plugin->options.has_empty_transactions) return;
     close_changes(&plugin->options, plugin->unsent, !plugin->options.is_chunked);
     decoder_write(decoder, plugin->unsent);
 }
 
 static Object open_element(Wal2json *plugin, const char *kind) {
+    if (!plugin->has_changes && !plugin->options.has_empty_transactions) send_chunk(plugin);
     add_indent(&plugin->options, plugin->unsent, IN_CHANGE - 1, !plugin->options.is_chunked);
     if (plugin->has_changes) appendStringInfoChar(plugin->unsent, ',');
     plugin->has_changes = true;
@@ -303,9 +306,24 @@ static void send_boundary(Decoder *decoder, char action) {
     send_action(decoder, &object);
 }
 
-static void send_begin(Decoder *decoder) { send_boundary(decoder, 'B'); }
+static void send_begin(Decoder *decoder) {
+    Wal2json *plugin = (Wal2json *)decoder;
+    plugin->has_changes = false;
+    if (plugin->options.has_empty_transactions) send_boundary(decoder, 'B');
+}
 
-static void send_commit(Decoder *decoder) { send_boundary(decoder, 'C'); }
+/* Without empty transactions, the begin waits for the first change that passes the filters. */
+static Object open_change(Decoder *decoder, char action) {
+    Wal2json *plugin = (Wal2json *)decoder;
+    if (!plugin->has_changes && !plugin->options.has_empty_transactions) send_boundary(decoder, 'B');
+    plugin->has_changes = true;
+    return open_action(decoder, action, decoder->lsn, true);
+}
+
+static void send_commit(Decoder *decoder) {
+    Wal2json *plugin = (Wal2json *)decoder;
+    if (plugin->has_changes || plugin->options.has_empty_transactions) send_boundary(decoder, 'C');
+}
 
 static void add_column(const Object *parent, const DefinedColumn *column, FeedValue value, RowPart part) {
     const JsonOptions *options = parent->options;
@@ -338,7 +356,7 @@ static void add_columns(Object *object, const char *name, const RowChange *chang
 static void send_change(Decoder *decoder, const RowChange *change) {
     static const char ACTIONS[] = {[ITEM_INSERT] = 'I', [ITEM_UPDATE] = 'U', [ITEM_DELETE] = 'D'};
     if (!is_sent(&((Wal2json *)decoder)->options, change)) return;
-    Object object = open_action(decoder, ACTIONS[change->kind], decoder->lsn, true);
+    Object object = open_change(decoder, ACTIONS[change->kind]);
     add_table(&object, change->table);
     if (change->new_row) add_columns(&object, "columns", change, ROW_NEW);
     if (change->kind != ITEM_INSERT) add_columns(&object, "identity", change, ROW_IDENTITY);
@@ -349,7 +367,7 @@ static void send_change(Decoder *decoder, const RowChange *change) {
 static void send_truncations(Decoder *decoder, List *definitions, int options) {
     foreach_ptr(Definition, table, definitions) {
         if (!json_options_want_change(&((Wal2json *)decoder)->options, ITEM_TRUNCATE, table)) continue;
-        Object object = open_action(decoder, 'T', decoder->lsn, true);
+        Object object = open_change(decoder, 'T');
         add_table(&object, table);
         send_action(decoder, &object);
     }
@@ -357,7 +375,8 @@ static void send_truncations(Decoder *decoder, List *definitions, int options) {
 
 static void send_message(Decoder *decoder, const FeedMessage *message) {
     if (!json_options_want_message(&((Wal2json *)decoder)->options, message->prefix)) return;
-    Object object = open_action(decoder, 'M', decoder->lsn, message->is_transactional);
+    Object object =
+        message->is_transactional ? open_change(decoder, 'M') : open_action(decoder, 'M', decoder->lsn, false);
     add_message(&object, message);
     send_action(decoder, &object);
 }

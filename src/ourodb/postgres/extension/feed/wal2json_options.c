@@ -108,9 +108,11 @@ static void read_other(JsonOptions *into, DefElem *option) {
 
 JsonOptions json_options_read(List *options) {
     JsonOptions read = {.format = 1, .actions = ALL_ACTIONS, .added_tables = list_make1(palloc0_object(TablePattern))};
-    read.has_transactions = read.has_schemas = read.has_types = read.has_modifiers = true;
+    read.has_transactions = read.has_empty_transactions = read.has_schemas = read.has_types = read.has_modifiers = true;
     const PluginFlag flags[] = {
         {"include-transaction", &read.has_transactions},
+        {"include-empty-transaction", &read.has_empty_transactions},
+        {"partition-root", &read.names_roots},
         {"include-xids", &read.has_xids},
         {"include-timestamp", &read.has_timestamp},
         {"include-origin", &read.has_origin},
@@ -135,17 +137,22 @@ JsonOptions json_options_read(List *options) {
     return read;
 }
 
-static bool has_table(List *patterns, const Definition *table) {
+static bool has_table(List *patterns, TableName table) {
     foreach_ptr(TablePattern, pattern, patterns) {
-        bool is_in_schema = !pattern->schema || strcmp(pattern->schema, table->schema) == 0;
-        if (is_in_schema && (!pattern->name || strcmp(pattern->name, table->name) == 0)) return true;
+        bool is_in_schema = !pattern->schema || strcmp(pattern->schema, table.schema) == 0;
+        if (is_in_schema && (!pattern->name || strcmp(pattern->name, table.name) == 0)) return true;
     }
     return false;
 }
 
+TableName json_options_name(const JsonOptions *options, const Definition *table) {
+    return options->names_roots && table->root.name ? table->root : (TableName){table->schema, table->name};
+}
+
 bool json_options_want_change(const JsonOptions *options, ItemKind kind, const Definition *table) {
-    return options->actions & 1 << kind && has_table(options->added_tables, table) &&
-           !has_table(options->filtered_tables, table);
+    TableName name = json_options_name(options, table);
+    return options->actions & 1 << kind && has_table(options->added_tables, name) &&
+           !has_table(options->filtered_tables, name);
 }
 
 static bool has_prefix(List *prefixes, const char *prefix) {

@@ -1,4 +1,4 @@
-/* The options of wal2json 2.6, and the filters among them. */
+/* The options of wal2json 2.7, and the filters among them. */
 
 #pragma once
 
@@ -7,6 +7,8 @@
 typedef struct {
     int format;
     bool has_transactions; /* Format 2 sends a transaction's begin and commit. */
+    bool has_empty_transactions;
+    bool names_roots; /* A partition appears as the root of its tree, also to the filters. */
     bool has_xids;
     bool has_timestamp;
     bool has_origin;
@@ -32,6 +34,8 @@ typedef struct {
 
 /* `options` has the client's DefElems. */
 JsonOptions json_options_read(List *options);
+
+TableName json_options_name(const JsonOptions *options, const Definition *table);
 
 bool json_options_want_change(const JsonOptions *options, ItemKind kind, const Definition *table);
 bool json_options_want_message(const JsonOptions *options, const char *prefix);

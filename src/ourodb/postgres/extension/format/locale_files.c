@@ -1,7 +1,8 @@
 /* Finds, packs and unpacks the files of glibc's locales.
  *
- * A locale comes from the first of these that has it: the machine's archive, the machine's folders, the archive that
- * `ouro install-postgres` fetches, and the sources of localedef.
+ * A locale comes from the first of these that has it: the machine's archive, the machine's folders, its sources for
+ * localedef, and the archive that `ouro install-postgres` fetches. That one is of glibc 2.28, and sorts a few languages
+ * otherwise than later versions do.
  */
 
 #include "locale_files.h"
@@ -150,8 +151,8 @@ static bool find_files(const char *name, Bytes *files) {
     if (!locale_normalize(name, normal)) return false;
     return read_archive(MACHINE_FOLDER "/locale-archive", normal, files) ||
            read_folder(psprintf(MACHINE_FOLDER "/%s", name), files) ||
-           read_folder(psprintf(MACHINE_FOLDER "/%s", normal), files) || read_fetched(normal, files) ||
-           compile(normal, files);
+           read_folder(psprintf(MACHINE_FOLDER "/%s", normal), files) || compile(normal, files) ||
+           read_fetched(normal, files);
 }
 
 Bytes locale_pack(const char *name) {

@@ -78,7 +78,6 @@ Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId comm
     }
     HeapTupleHeader header = (HeapTupleHeader)(value.data + sizeof head);
     row_header_set_writer(header, command);
-    header->t_infomask = (header->t_infomask & ~HEAP_XACT_MASK) | HEAP_XMAX_INVALID;
     header->t_infomask2 &= ~HEAP2_XACT_MASK;
     return value;
 }
@@ -110,13 +109,12 @@ bool row_is_own(Bytes value) {
 
 void row_header_set_writer(HeapTupleHeader header, CommandId command) {
     header->t_choice.t_heap = (HeapTupleFields){GetCurrentTransactionId(), InvalidTransactionId, {command}};
+    header->t_infomask = (header->t_infomask & ~HEAP_XACT_MASK) | HEAP_XMAX_INVALID;
     ItemPointerSet(&header->t_ctid, own_epoch(), InvalidOffsetNumber);
 }
 
-void row_set_xmin(Bytes value, TransactionId xmin) {
-    HeapTupleHeader header = row_header_in_place(value);
-    HeapTupleHeaderSetXmin(header, xmin);
-    ItemPointerSetInvalid(&header->t_ctid);
+void row_set_global_writer(Bytes value, TransactionId writer) {
+    HeapTupleHeaderSetXmax(row_header_in_place(value), writer);
 }
 
 void row_mark_after_move(Bytes value) {

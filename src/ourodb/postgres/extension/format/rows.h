@@ -3,6 +3,8 @@
  * The key is the table's space, then the primary key or a hidden key (keys.c). The value is a RowHead, then
  * PostgreSQL's heap tuple, which may have compressed values. All is in the byte order of the machine.
  * A local id in xmin has its epoch in the block number of t_ctid. That tells the servers apart.
+ * In place of xmax is the *global writer*: the last 32 bits of its transaction's global id, or of that transaction's
+ * bound (transaction/writers.c). It is 0 in rows from before the cluster's first global id, or before 0.7.0.
  *
  * A *long value* lies under keys of its own (chunks.h), without its header. The tuple then has HEAP_HASEXTERNAL, and a
  * TOAST pointer with only the sizes. After the tuple come a LongValue for each pointer, and their count as a u16.
@@ -131,8 +133,14 @@ bool row_header_is_own(const HeapTupleHeaderData *header);
 /* Marks a version as written by the current subtransaction. */
 void row_header_set_writer(HeapTupleHeader header, CommandId command);
 
-/* Gives an aligned value an xmin that is no local id. */
-void row_set_xmin(Bytes value, TransactionId xmin);
+static inline TransactionId row_header_global_writer(const HeapTupleHeaderData *header) {
+    return HeapTupleHeaderGetRawXmax(header);
+}
+
+static inline TransactionId row_global_writer(Bytes value) { return row_fields(value).t_xmax; }
+
+/* The value must be aligned. */
+void row_set_global_writer(Bytes value, TransactionId writer);
 
 /* Sets BIRTH_AFTER_MOVE in an aligned value. */
 void row_mark_after_move(Bytes value);

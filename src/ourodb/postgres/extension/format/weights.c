@@ -11,7 +11,7 @@
 #include "utils/guc.h"
 #include "utils/pg_locale.h"
 
-enum { USUAL_SORT_KEY_FACTOR = 12 };
+enum { USUAL_SORT_KEY_FACTOR = 12, LOCALES_KEPT = 8 };
 
 /* The byte with which libc and ICU end each level of a sort key. */
 static const char LEVEL_END[] = "\1";
@@ -32,8 +32,6 @@ bool weights_are_of_machine(Oid collation) {
     return pg_newlocale_from_collation(collation)->provider == COLLPROVIDER_ICU;
 }
 
-bool weights_are_wanted(Oid collation) { return !weights_are_of_machine(collation) || orders_by_icu; }
-
 /* A letter's weight can depend on those after it, so the whole text is transformed. */
 static char *sort_key_of(Bytes text, pg_locale_t locale) {
     Assert(!locale->collate_is_c);
@@ -52,6 +50,32 @@ Bytes weights_of(Bytes text, Oid collation) {
     return (Bytes){key, Min(length, WEIGHT_BYTES_MAX)};
 }
 
+static char *sample_text(void) {
+    return psprintf("%s%s", ASCII_SAMPLE, GetDatabaseEncoding() == PG_UTF8 ? UNICODE_SAMPLE : "");
+}
+
+/* Under some rules, such as digits behind letters, ICU's sort keys contradict its comparison. An index in their order
+ * would then miss rows that a scan finds.
+ */
+static bool contradict_comparison(Oid collation) {
+    pg_locale_t locale = pg_newlocale_from_collation(collation);
+    const char *sample = sample_text();
+    Bytes *characters = palloc_array(Bytes, strlen(sample)), *weights = palloc_array(Bytes, strlen(sample));
+    for (int count = 0; *sample; sample += characters[count++].length) {
+        Bytes added = characters[count] = (Bytes){sample, pg_encoding_mblen(GetDatabaseEncoding(), sample)};
+        weights[count] = weights_of(added, collation);
+        for (int i = 0; i < count; i++) {
+            int order = pg_strncoll(added.data, added.length, characters[i].data, characters[i].length, locale);
+            if ((int64)order * bytes_compare(weights[count], weights[i]) < 0) return true;
+        }
+    }
+    return false;
+}
+
+bool weights_are_wanted(Oid collation) {
+    return !weights_are_of_machine(collation) || (orders_by_icu && !contradict_comparison(collation));
+}
+
 static uint32 with_text(uint32 hash, const char *text) {
     return hash_combine(hash, hash_bytes((const unsigned char *)text, strcspn(text, LEVEL_END)));
 }
@@ -66,16 +90,24 @@ static int add_name_of_icu(struct dl_phdr_info *library, size_t size, void *hash
 
 uint32 weights_fingerprint(Oid collation) {
     /* PostgreSQL never frees a locale. */
-    static pg_locale_t last;
-    static uint32 of_last;
+    static struct {
+        pg_locale_t locale;
+        uint32 fingerprint;
+    } known[LOCALES_KEPT];
+    static int known_count;
     pg_locale_t locale = pg_newlocale_from_collation(collation);
-    if (locale == last) return of_last;
-    char *sample = psprintf("%s%s", ASCII_SAMPLE, GetDatabaseEncoding() == PG_UTF8 ? UNICODE_SAMPLE : "");
+    for (int i = 0; i < LOCALES_KEPT; i++) {
+        if (known[i].locale == locale) return known[i].fingerprint;
+    }
+    char *sample = sample_text();
     uint32 hash = with_text(0, sort_key_of((Bytes){sample, strlen(sample)}, locale));
     if (weights_are_of_machine(collation)) {
         hash = with_text(hash, get_collation_actual_version(COLLPROVIDER_ICU, "und"));
         dl_iterate_phdr(add_name_of_icu, &hash);
+        /* Older releases have built such indexes. They then count as of another ICU, and aren't searched. */
+        if (contradict_comparison(collation)) hash = ~hash;
     }
-    last = locale;
-    return of_last = hash | 1;
+    known_count = (known_count + 1) % LOCALES_KEPT;
+    known[known_count].locale = locale;
+    return known[known_count].fingerprint = hash | 1;
 }

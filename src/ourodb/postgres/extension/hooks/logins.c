@@ -8,6 +8,7 @@
 
 #include "logins.h"
 
+#include "../base/activity.h"
 #include "../base/gateway.h"
 #include "../base/servers.h"
 #include "../catalog/settings_file.h"
@@ -52,8 +53,18 @@ static void write_file(const char *path, const char *text) {
             errmsg("could not write file \"%s\": %m", path));
 }
 
+static bool trusts_all(const char *text) {
+    char *lines = pstrdup(text), *rest;
+    for (char *line = strtok_r(lines, "\n", &rest); line; line = strtok_r(NULL, "\n", &rest)) {
+        line[strcspn(line, "#")] = '\0';
+        if (line[strspn(line, " \t\r")] && !strstr(line, "trust")) return false;
+    }
+    return true;
+}
+
 static void assign_rules(const char *text, void *extra) {
     if (IsUnderPostmaster) return;
+    activity_note_rules(!trusts_all(text));
     write_file(RULES_FILE, text);
     /* With authorities, TLS refuses each client that offers another's certificate. So they load only when needed. */
     bool is_needed = demands_certificate || strstr(text, "cert");

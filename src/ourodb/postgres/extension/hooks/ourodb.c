@@ -49,8 +49,10 @@
 #include "../scan/vector_effort.h"
 #include "../servers/advisory_locks.h"
 #include "../servers/cancels.h"
+#include "../servers/connection_limits.h"
 #include "../servers/counters_worker.h"
 #include "../servers/database_counters.h"
+#include "../servers/io_counters.h"
 #include "../servers/launcher.h"
 #include "../servers/lock_hook.h"
 #include "../servers/lock_views.h"
@@ -63,6 +65,7 @@
 #include "../servers/status_worker.h"
 #include "../servers/table_counters.h"
 #include "../servers/training_launcher.h"
+#include "../servers/wal_senders.h"
 #include "../transaction/as_of.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/catalog_version.h"
@@ -101,7 +104,6 @@
 #include "parallel_workers.h"
 #include "refusals.h"
 #include "utility.h"
-#include "xmin_order.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -175,6 +177,9 @@ static void share_sessions(void) {
     status_worker_init();
     sessions_init();
     session_views_init();
+    wal_senders_init();
+    io_counters_init();
+    connection_limits_init();
     lock_views_init();
     signals_init();
     cancels_init();
@@ -184,7 +189,6 @@ static void share_transaction_ids(void) {
     global_xids_init();
     xid_functions_init();
     xmins_init();
-    xmin_order_init();
 }
 
 void _PG_init(void) {

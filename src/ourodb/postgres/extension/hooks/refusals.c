@@ -8,17 +8,27 @@
 #include "../catalog/libraries.h"
 
 #include "access/xact.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_shdepend.h"
 #include "nodes/parsenodes.h"
 #include "utils/fmgroids.h"
 #include "utils/guc_tables.h"
 
 #define COPIES_HINT "The cluster replicates all tables. For a copy elsewhere, use ouro backup or pg_dump."
 
+/* Only a query's plan adds the dependencies of large objects to that catalog's rows (object_dependencies.c). */
+static void check_copy(const CopyStmt *copy) {
+    if (copy->relation && !copy->is_from && strcmp(copy->relation->relname, "pg_shdepend") == 0 &&
+        RangeVarGetRelid(copy->relation, NoLock, true) == SharedDependRelationId)
+        refuse("COPY of the table pg_shdepend", "Use COPY (SELECT * FROM pg_shdepend).");
+}
+
 void refusals_check_statement(Node *statement) {
     switch (nodeTag(statement)) {
     case T_CreateTableSpaceStmt: refuse("tablespaces", "Leave them out. Run pg_dump with --no-tablespaces.");
     case T_CreateSubscriptionStmt: refuse("subscriptions", "`ouro import` copies a database, and follows it.");
     case T_CreateExtensionStmt: libraries_check_available(((CreateExtensionStmt *)statement)->extname); return;
+    case T_CopyStmt: check_copy((CopyStmt *)statement); return;
     default: return;
     }
 }

@@ -9,6 +9,7 @@
 
 #include "object_dependencies.h"
 
+#include "../base/errors.h"
 #include "../format/rows.h"
 #include "../transaction/transaction.h"
 #include "object_keys.h"
@@ -217,7 +218,9 @@ static bool may_want_entries(PlannerInfo *root, RelOptInfo *relation, const Rang
     if ((int)relation->relid == root->parse->resultRelation || (mark && mark->strength != LCS_NONE)) return false;
     const Const *class = (Const *)value_required(relation, Anum_pg_shdepend_classid);
     bool has_other_class = class && IsA(class, Const) && DatumGetObjectId(class->constvalue) != LargeObjectRelationId;
-    return !has_other_class && !table->tablesample && !IS_DUMMY_REL(relation);
+    if (has_other_class || IS_DUMMY_REL(relation)) return false;
+    if (table->tablesample) refuse("TABLESAMPLE of pg_shdepend", "Use WHERE random() < a fraction.");
+    return true;
 }
 
 /* Only one path is left, which a join doesn't repeat for each row: every pass would ask the store again. */

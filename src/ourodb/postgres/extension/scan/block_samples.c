@@ -42,6 +42,36 @@ BlockSample blocks_sample(Span *rest, double fraction, pg_prng_state *random) {
     return (BlockSample){search, fraction};
 }
 
+typedef struct {
+    Bytes first;
+    double fraction;
+    Bytes reached;
+    pg_prng_state random; /* As the question has left it. */
+    BlockSample sample;
+} BlockAnswer;
+
+static BlockAnswer *find_answer(BlockAnswers *answers, Span rest, double fraction, pg_prng_state random) {
+    foreach_ptr(BlockAnswer, answer, answers->answers) {
+        if (answer->fraction == fraction && bytes_equal(answer->first, rest.first)) return answer;
+    }
+    MemoryContext caller = MemoryContextSwitchTo(answers->memory);
+    rest = span_copy(answers->memory, rest);
+    BlockAnswer *answer = palloc_object(BlockAnswer);
+    *answer = (BlockAnswer){rest.first, fraction, .random = random};
+    answer->sample = blocks_sample(&rest, fraction, &answer->random);
+    answer->reached = rest.first;
+    answers->answers = lappend(answers->answers, answer);
+    MemoryContextSwitchTo(caller);
+    return answer;
+}
+
+BlockSample blocks_sample_again(BlockAnswers *answers, Span *rest, double fraction, pg_prng_state *random) {
+    BlockAnswer *answer = find_answer(answers, *rest, fraction, *random);
+    rest->first = answer->reached;
+    *random = answer->random;
+    return answer->sample;
+}
+
 bool block_sample_keeps_row(const BlockSample *sample, pg_prng_state *random) {
     return sample->row_fraction == 1 || pg_prng_double(random) < sample->row_fraction;
 }

@@ -28,9 +28,11 @@ static bool is_of_extension(SampleScanState *node) {
     return clause_of(node)->tsmhandler >= FirstNormalObjectId && node->tsmroutine->NextSampleBlock;
 }
 
-static bool may_use_blocks(SampleScanState *node, Relation table) {
-    return !clause_of(node)->repeatable && !contain_volatile_functions((Node *)clause_of(node)->args) &&
-           row_counts_estimate(table) >= TABLESAMPLE_ROWS_MIN && blocks_cover(table);
+static SampleBasis basis_of(SampleScanState *node, Relation table) {
+    double rows = row_counts_estimate(table);
+    bool is_fixed = !clause_of(node)->repeatable && !contain_volatile_functions((Node *)clause_of(node)->args);
+    return (SampleBasis){
+        {node->ss.ps.state->es_query_cxt, NIL}, is_fixed && rows >= TABLESAMPLE_ROWS_MIN && blocks_cover(table), rows};
 }
 
 /* The method has checked its argument, but keeps it to itself. */
@@ -50,13 +52,13 @@ static int count_rows(const Cursor *cursor, Search search) {
     return count;
 }
 
-static Search all_sampled_blocks(const Cursor *cursor, double fraction, uint32 seed) {
+static Search all_sampled_blocks(BlockAnswers *answers, const Cursor *cursor, double fraction, uint32 seed) {
     pg_prng_state random;
     pg_prng_seed(&random, seed);
     MemoryContext caller = MemoryContextSwitchTo(cursor->search_memory);
     StringInfo spans = makeStringInfo();
     for (Span rest = *cursor->search.spans; !span_is_empty(rest);) {
-        Search some = blocks_sample(&rest, fraction, &random).search;
+        Search some = blocks_sample_again(answers, &rest, fraction, &random).search;
         appendBinaryStringInfo(spans, some.spans, some.count * sizeof(Span));
     }
     MemoryContextSwitchTo(caller);
@@ -64,13 +66,13 @@ static Search all_sampled_blocks(const Cursor *cursor, double fraction, uint32 s
 }
 
 /* Counts the rows among which an extension's method chooses. SYSTEM_ROWS needs only blocks with enough of them. */
-static int count_candidates(SampleScanState *node, Cursor *cursor) {
+static int count_candidates(SampleBasis *basis, SampleScanState *node, Cursor *cursor) {
     bool takes_rows = strcmp(get_func_name(clause_of(node)->tsmhandler), "system_rows") == 0;
-    if (!takes_rows || !may_use_blocks(node, cursor->table)) return count_rows(cursor, cursor->search);
+    if (!takes_rows || !basis->has_blocks) return count_rows(cursor, cursor->search);
     double wanted = DatumGetInt64(argument_of(node));
-    double fraction = (2 * wanted + TABLESAMPLE_SPARE_ROWS) / row_counts_estimate(cursor->table);
+    double fraction = (2 * wanted + TABLESAMPLE_SPARE_ROWS) / basis->rows;
     for (; 100 * fraction <= TABLESAMPLE_PERCENT_MAX; fraction *= 4) {
-        Search blocks = all_sampled_blocks(cursor, fraction, node->seed);
+        Search blocks = all_sampled_blocks(&basis->answers, cursor, fraction, node->seed);
         int count = count_rows(cursor, blocks);
         if (count < wanted) continue;
         cursor->search = blocks;
@@ -81,7 +83,7 @@ static int count_candidates(SampleScanState *node, Cursor *cursor) {
 
 /* An extension's method chooses pages in any order, and may end once `donetuples` are enough. */
 static void choose_rows(Sample *sample, SampleScanState *node, Cursor *cursor) {
-    int count = count_candidates(node, cursor);
+    int count = count_candidates(&sample->basis, node, cursor);
     for (BlockNumber page; count > 0 && BlockNumberIsValid(page = node->tsmroutine->NextSampleBlock(node, count));) {
         CHECK_FOR_INTERRUPTS();
         for (; node->tsmroutine->NextSampleTuple(node, page, FirstOffsetNumber); node->donetuples++) {
@@ -93,11 +95,12 @@ static void choose_rows(Sample *sample, SampleScanState *node, Cursor *cursor) {
 }
 
 void sample_begin(Sample *sample, SampleScanState *node, Cursor *cursor) {
+    if (!sample->basis.answers.memory) sample->basis = basis_of(node, cursor->table);
     if (is_of_extension(node)) choose_rows(sample, node, cursor);
-    if (clause_of(node)->tsmhandler != F_SYSTEM || !may_use_blocks(node, cursor->table)) return;
+    if (clause_of(node)->tsmhandler != F_SYSTEM || !sample->basis.has_blocks) return;
     double percent = DatumGetFloat4(argument_of(node));
     if (percent > TABLESAMPLE_PERCENT_MAX) return;
-    *sample = (Sample){.is_of_blocks = true, .fraction = percent / 100, .rest = *cursor->search.spans};
+    *sample = (Sample){sample->basis, .is_of_blocks = true, .fraction = percent / 100, .rest = *cursor->search.spans};
     pg_prng_seed(&sample->random, node->seed);
     cursor->search.count = 0;
 }
@@ -143,7 +146,7 @@ static void search_next_blocks(Sample *sample, Cursor *cursor) {
     cursor_reset(cursor);
     MemoryContext caller = MemoryContextSwitchTo(cursor->search_memory);
     sample->rest = span_copy(cursor->search_memory, rest);
-    sample->blocks = blocks_sample(&sample->rest, sample->fraction, &sample->random);
+    sample->blocks = blocks_sample_again(&sample->basis.answers, &sample->rest, sample->fraction, &sample->random);
     cursor_start(cursor, view, sample->blocks.search, false);
     MemoryContextSwitchTo(caller);
     scratch_end();

@@ -8,8 +8,16 @@
 #include "access/htup_details.h"
 #include "nodes/execnodes.h"
 
-/* The state of a sampling scan, all zero before its first row. */
+/* What the first scan has found out about the table. A rescan must choose the same rows, so it goes by this too. */
 typedef struct {
+    BlockAnswers answers;
+    bool has_blocks; /* The table is large enough for a sample of blocks, and they cover it. */
+    double rows;
+} SampleBasis;
+
+/* The state of a sampling scan. But for the basis, it is all zero before the first row of each scan. */
+typedef struct {
+    SampleBasis basis;
     BlockNumber page_count; /* The last of these pages is being filled. */
     int row_count;          /* The rows on the last page. */
     int free_bytes;

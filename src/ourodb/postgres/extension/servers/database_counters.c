@@ -1,4 +1,7 @@
-/* Replaces the built-in functions behind pg_stat_database and pg_stat_database_conflicts. */
+/* Replaces the built-in functions behind pg_stat_database, pg_stat_database_conflicts and pg_stat_user_functions.
+ *
+ * A function's row has its OID in place of the user, and lies among those of the databases.
+ */
 
 #include "database_counters.h"
 
@@ -11,6 +14,7 @@
 #include "access/transam.h"
 #include "access/xact.h"
 #include "catalog/pg_database.h"
+#include "catalog/pg_proc.h"
 #include "miscadmin.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
@@ -52,6 +56,7 @@
 
 #define POSITION(function, name, field, give) AT_##function,
 enum { EACH_COUNTER(POSITION) };
+enum { AT_CALLS = AT_STAT_RESET_TIME + 1, AT_TOTAL_TIME, AT_SELF_TIME };
 
 static struct {
     bool is_taken;
@@ -71,18 +76,27 @@ static void fill_row(StatsRow *row, const PgStat_StatDBEntry *entry) {
     EACH_COUNTER(FILL)
 }
 
+static void fill_row_of_function(StatsRow *row, const PgStat_StatFuncEntry *entry) {
+    row->values[AT_CALLS] = entry->numcalls;
+    row->values[AT_TOTAL_TIME] = entry->total_time;
+    row->values[AT_SELF_TIME] = entry->self_time;
+}
+
 static List *collect(bool has_texts, bool is_for_store) {
     List *rows = NIL;
     dshash_seq_status scan;
     dshash_seq_init(&scan, pgStatLocal.shared_hash, false);
     for (PgStatShared_HashEntry *found; (found = dshash_seq_next(&scan));) {
-        if (found->dropped || found->key.kind != PGSTAT_KIND_DATABASE) continue;
-        PgStatShared_Database *shared = dsa_get_address(pgStatLocal.dsa, found->body);
+        bool is_function = found->key.kind == PGSTAT_KIND_FUNCTION;
+        if (found->dropped || (!is_function && found->key.kind != PGSTAT_KIND_DATABASE)) continue;
+        PgStatShared_Common *shared = dsa_get_address(pgStatLocal.dsa, found->body);
         StatsRow *row = palloc0_object(StatsRow);
         row->database = found->key.dboid;
-        LWLockAcquire(&shared->header.lock, LW_SHARED);
-        fill_row(row, &shared->stats);
-        LWLockRelease(&shared->header.lock);
+        row->user = found->key.objid;
+        LWLockAcquire(&shared->lock, LW_SHARED);
+        if (is_function) fill_row_of_function(row, &((PgStatShared_Function *)shared)->stats);
+        else fill_row(row, &((PgStatShared_Database *)shared)->stats);
+        LWLockRelease(&shared->lock);
         rows = lappend(rows, row);
     }
     dshash_seq_term(&scan);
@@ -94,8 +108,9 @@ static Combination combination(int position) { return position == AT_STAT_RESET_
 static List *without_dropped(List *rows) {
     List *kept = NIL;
     foreach_ptr(StatsRow, row, rows) {
-        Pair stored = {.key = catalog_key_of(InvalidOid, DatabaseRelationId, row->database)};
-        bool is_initial = row->database < FirstNormalObjectId;
+        Pair stored = {.key = OidIsValid(row->user) ? catalog_key_of(row->database, ProcedureRelationId, row->user)
+                                                    : catalog_key_of(InvalidOid, DatabaseRelationId, row->database)};
+        bool is_initial = (OidIsValid(row->user) ? row->user : row->database) < FirstNormalObjectId;
         if (!is_initial) gateway_get(CONNECTION_SIDE, &(Moment){MOMENT_NEWEST}, &stored, 1);
         if (is_initial || stored.value.length > ROW_DELETED.length) kept = lappend(kept, row);
     }
@@ -121,11 +136,16 @@ static void take_snapshot(void) {
     snapshot.is_taken = true;
 }
 
-static double value_of(Oid database, int position) {
+static const StatsRow *row_of(Oid database, Oid function) {
     foreach_ptr(StatsRow, row, snapshot.rows) {
-        if (row->database == database) return row->values[position];
+        if (row->database == database && row->user == function) return row;
     }
-    return 0;
+    return NULL;
+}
+
+static double value_of(Oid database, int position) {
+    const StatsRow *row = row_of(database, InvalidOid);
+    return row ? row->values[position] : 0;
 }
 
 static Datum as_count(FunctionCallInfo call, double value) { return Int64GetDatum(value); }
@@ -145,12 +165,40 @@ static Datum as_time(FunctionCallInfo call, double value) {
     }
 EACH_COUNTER(DEFINE)
 
-static bool is_of_other_database(StatsRow *row, const void *argument) { return row->database != MyDatabaseId; }
+static Datum of_function(FunctionCallInfo call, PGFunction original, int position,
+                         Datum (*give)(FunctionCallInfo, double)) {
+    take_snapshot();
+    if (!snapshot.is_summed) return original(call);
+    Oid function = DatumGetObjectId(call->args[0].value);
+    const StatsRow *row = OidIsValid(function) ? row_of(MyDatabaseId, function) : NULL;
+    call->isnull = !row;
+    return row ? give(call, row->values[position]) : 0;
+}
 
-List *database_counters_reset_stored(void) { return stats_shares_edit(SHARE_DATABASES, is_of_other_database, NULL); }
+static Datum get_calls(PG_FUNCTION_ARGS) { return of_function(fcinfo, pg_stat_get_function_calls, AT_CALLS, as_count); }
+
+static Datum get_total_time(PG_FUNCTION_ARGS) {
+    return of_function(fcinfo, pg_stat_get_function_total_time, AT_TOTAL_TIME, as_milliseconds);
+}
+
+static Datum get_self_time(PG_FUNCTION_ARGS) {
+    return of_function(fcinfo, pg_stat_get_function_self_time, AT_SELF_TIME, as_milliseconds);
+}
+
+static bool outlasts_reset(StatsRow *row, const void *argument) {
+    Oid function = *(const Oid *)argument;
+    return row->database != MyDatabaseId || (OidIsValid(function) && row->user != function);
+}
+
+List *database_counters_reset_stored(Oid function) {
+    return stats_shares_edit(SHARE_DATABASES, outlasts_reset, &function);
+}
 
 void database_counters_init(void) {
     share_methods[SHARE_DATABASES] = (ShareMethods){collect, combination, without_dropped};
 #define REPLACE(function, name, field, give) builtin_replace(F_PG_STAT_GET_DB_##function, get_##name);
     EACH_COUNTER(REPLACE)
+    builtin_replace(F_PG_STAT_GET_FUNCTION_CALLS, get_calls);
+    builtin_replace(F_PG_STAT_GET_FUNCTION_TOTAL_TIME, get_total_time);
+    builtin_replace(F_PG_STAT_GET_FUNCTION_SELF_TIME, get_self_time);
 }

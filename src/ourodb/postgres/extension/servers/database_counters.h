@@ -12,4 +12,4 @@ void database_counters_init(void);
 void database_counters_clear_snapshot(void);
 
 /* For pg_stat_reset(): the writes that remove this database from the stored shares, as stats_shares_edit gives them. */
-List *database_counters_reset_stored(void);
+List *database_counters_reset_stored(Oid function);

@@ -134,26 +134,6 @@ static Datum get_progress(PG_FUNCTION_ARGS) {
     return 0;
 }
 
-/* Lists this server's WAL senders under their cluster-wide process ids. pg_stat_replication joins these rows by process
- * id with pg_stat_get_activity, which shows such ids.
- */
-static Datum get_wal_senders(PG_FUNCTION_ARGS) {
-    pg_stat_get_wal_senders(fcinfo);
-    if (local_views) return 0;
-    ReturnSetInfo *result = (ReturnSetInfo *)fcinfo->resultinfo;
-    Tuplestorestate *local = result->setResult;
-    InitMaterializedSRF(fcinfo, 0);
-    TupleTableSlot *row = MakeSingleTupleTableSlot(result->setDesc, &TTSOpsMinimalTuple);
-    while (tuplestore_gettupleslot(local, true, false, row)) {
-        slot_getallattrs(row);
-        row->tts_values[0] = Int32GetDatum(cluster_pid(DatumGetInt32(row->tts_values[0])));
-        tuplestore_putvalues(result->setResult, result->setDesc, row->tts_values, row->tts_isnull);
-    }
-    ExecDropSingleTupleTableSlot(row);
-    tuplestore_end(local);
-    return 0;
-}
-
 static Datum count_backends(PG_FUNCTION_ARGS) {
     if (local_views) return pg_stat_get_db_numbackends(fcinfo);
     int32 count = 0;
@@ -210,7 +190,6 @@ static Datum clear_snapshot(PG_FUNCTION_ARGS) {
 void session_views_init(void) {
     builtin_replace(F_PG_STAT_GET_ACTIVITY, get_activity);
     builtin_replace(F_PG_STAT_GET_PROGRESS_INFO, get_progress);
-    builtin_replace(F_PG_STAT_GET_WAL_SENDERS, get_wal_senders);
     builtin_replace(F_PG_STAT_GET_DB_NUMBACKENDS, count_backends);
     builtin_replace(F_PG_STAT_CLEAR_SNAPSHOT, clear_snapshot);
     builtin_replace(F_PG_STAT_GET_BACKEND_IDSET, list_backend_numbers);

@@ -13,6 +13,7 @@
 #include "../format/rows.h"
 #include "counters_worker.h"
 #include "database_counters.h"
+#include "io_counters.h"
 #include "stored_counters.h"
 
 #include "access/xact.h"
@@ -21,6 +22,7 @@
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/hsearch.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
 
@@ -148,8 +150,9 @@ EACH_COUNTER(DEFINE)
 static bool is_in_scope(PgStatShared_HashEntry *entry, Datum argument) {
     const Scope *scope = (Scope *)DatumGetPointer(argument);
     if (entry->key.dboid != scope->database) return false;
-    bool is_of_relation = entry->key.kind == PGSTAT_KIND_RELATION || entry->key.kind == KIND_OF_COUNTS;
-    return !OidIsValid(scope->relation) || (is_of_relation && entry->key.objid == scope->relation);
+    PgStat_Kind kind = entry->key.kind;
+    bool is_of_object = kind == PGSTAT_KIND_RELATION || kind == KIND_OF_COUNTS || kind == PGSTAT_KIND_FUNCTION;
+    return !OidIsValid(scope->relation) || (is_of_object && entry->key.objid == scope->relation);
 }
 
 static void serve_reset(StringInfo request, StringInfo reply) {
@@ -162,15 +165,15 @@ static void serve_reset(StringInfo request, StringInfo reply) {
     }
 }
 
-/* Resets the counters of a relation, or for InvalidOid of the database, in the store and in every server's memory. It
+/* Resets the counters of a relation or function, or for InvalidOid of the database, in the store and in every server's memory. It
  * holds the lock that each save needs until both are done, or a server could save old counts on top of the reset.
  */
-static void reset_everywhere(Oid relation) {
+static void reset_everywhere(Oid relation, bool is_function) {
     Reset reset = {{MyDatabaseId, relation}, {.counted_at = gateway_last_heard(), .counted_rows = ROWS_UNKNOWN}};
     uint64 version = stored_counters_lock();
     List *stored = stored_counters_read(reset.scope, MOMENT_NEWEST);
     Bytes empty = stored_counters_encode(&(Counted){.rows = reset.recount});
-    List *of_shares = OidIsValid(relation) ? NIL : database_counters_reset_stored();
+    List *of_shares = OidIsValid(relation) && !is_function ? NIL : database_counters_reset_stored(relation);
     int count = list_length(stored) + list_length(of_shares);
     Pair *pairs = palloc_array(Pair, count);
     foreach_ptr(Counted, one, stored) {
@@ -182,20 +185,26 @@ static void reset_everywhere(Oid relation) {
 }
 
 static Datum reset_database(PG_FUNCTION_ARGS) {
-    reset_everywhere(InvalidOid);
+    reset_everywhere(InvalidOid, false);
     PG_RETURN_VOID();
 }
 
 static Datum reset_relation(PG_FUNCTION_ARGS) {
     Datum result = pg_stat_reset_single_table_counters(fcinfo);
-    if (relation_has_shared_counts(PG_GETARG_OID(0))) reset_everywhere(PG_GETARG_OID(0));
+    if (relation_has_shared_counts(PG_GETARG_OID(0))) reset_everywhere(PG_GETARG_OID(0), false);
     return result;
+}
+
+static Datum reset_function(PG_FUNCTION_ARGS) {
+    if (get_func_name(PG_GETARG_OID(0))) reset_everywhere(PG_GETARG_OID(0), true);
+    PG_RETURN_VOID();
 }
 
 void table_counters_clear_snapshot(void) {
     hash_destroy(snapshot.totals);
     snapshot.totals = NULL;
     database_counters_clear_snapshot();
+    io_counters_clear_snapshot();
 }
 
 static void on_transaction(XactEvent event, void *argument) { table_counters_clear_snapshot(); }
@@ -206,6 +215,7 @@ void table_counters_init(void) {
     RegisterXactCallback(on_transaction, NULL);
     builtin_replace(F_PG_STAT_RESET, reset_database);
     builtin_replace(F_PG_STAT_RESET_SINGLE_TABLE_COUNTERS, reset_relation);
+    builtin_replace(F_PG_STAT_RESET_SINGLE_FUNCTION_COUNTERS, reset_function);
 #define REPLACE(function, field, combine, give) builtin_replace(function, get_##field);
     EACH_COUNTER(REPLACE)
 }

@@ -50,6 +50,8 @@ typedef struct Space {
     CommandId first_reader;   /* Builds and loads keep no older versions, so earlier commands can't read the space. */
     Past past;
     char source[SPACE_BYTES]; /* The space that was copied, with PAST_COPIED. */
+    bool is_ahead;            /* It was filled from the newest keys of `basis`, which the snapshot may not have. */
+    char basis[SPACE_BYTES];
     Size written_bytes;
     Size freed_bytes; /* Of the stored long values that it deletes. Replicas copy these to the history. */
     MemoryContext memory;

@@ -75,6 +75,7 @@ void commit_timestamps_before_commit(void) {
     if (!track_commit_timestamp || !TransactionIdIsValid(top) || is_follower || !IsUnderPostmaster) return;
     if (buffer_spaces()) note_local_block(top);
     if (global_xid_if_assigned()) record_id(global_xid_if_assigned());
+    foreach_xid(id, global_xids_of_savepoints()) record_id(id);
 }
 
 int commit_timestamps_key_count(void) { return key_count; }
@@ -149,11 +150,14 @@ static void check_unrecorded(TransactionId xid, bool is_local) {
     Bytes counter = pairs[1].value;
     uint64 first = counter.data ? bytes_word(counter, 0) : 0;
     /* Global xids run from `first` up to the counter's next id. Importing a database may raise the epoch (upper 32
-     * bits) of the next id, but leaves its lower 32 bits, so the test uses only those.
+     * bits) of the next id, so the test uses only the lower ones.
      */
     bool is_global = counter.data && (uint32)(xid - first) < (uint32)(bytes_word(counter, sizeof first) - first);
+    if (is_global && global_xid_is_bound(xid))
+        refuse("the commit timestamp of an id from before a move, or before the first read of its table's xmin",
+               "Rows that are written from now on have one.");
     if (!is_global && (is_local || pairs[0].value.data))
-        refuse("the commit timestamp of a server's local transaction id, such as a row's xmin",
+        refuse("the commit timestamp of a server's local transaction id, such as a catalog's xmin",
                "Store pg_current_xact_id() in the row, and ask for that id.");
 }
 

@@ -18,14 +18,18 @@
 #include "miscadmin.h"
 #include "storage/proc.h"
 #include "utils/fmgrprotos.h"
+#include "utils/memutils.h"
 
 /* The last 32 bits of each backend's id, for the views. */
 static volatile TransactionId *running;
 
 static struct {
     bool has_asked;
+    bool has_stored_bounds;
+    bool has_snapshot;
     uint64 id;
     TransactionId avoided;
+    List *local_savepoints, *global_savepoints;
 } own;
 
 static Bytes key_of(Bytes prefix, uint64 id) {
@@ -34,7 +38,7 @@ static Bytes key_of(Bytes prefix, uint64 id) {
 
 static Bytes id_in(Bytes key) { return bytes_from(key, key.length - sizeof(uint64)); }
 
-static uint64 id_after(uint64 id) {
+uint64 global_xid_after(uint64 id) {
     FullTransactionId next = FullTransactionIdFromU64(id);
     FullTransactionIdAdvance(&next);
     return next.value;
@@ -43,20 +47,21 @@ static uint64 id_after(uint64 id) {
 /* Returns the initial value of the stored counter of global xids: the first id, the next id, and the cluster's
  * incarnation. Global ids must exceed all local ones, so they begin in the epoch after that of the latest server, which
  * xids.py leaves unused. Servers begin their local xids XIDS_APART from each other. The lower 32 bits begin halfway
- * between two such starts, so that they don't soon equal a local xid.
+ * between two such starts, so that they don't soon equal a local xid. The first id is never given out: it is the
+ * bound of all writers so far, and lies below the xmin of later snapshots.
  */
 static Bytes new_counter(void) {
     Pair ceiling = {.key = XID_CEILING_KEY};
     gateway_get(CONNECTION_SIDE, &(Moment){MOMENT_NEWEST}, &ceiling, 1);
     bytes_require(ceiling.value, sizeof(uint64), "ceiling of transaction ids");
     uint64 last = bytes_word(ceiling.value, 0);
-    uint64 first = id_after(FullTransactionIdFromEpochAndXid((last >> 32) + 1, last + XIDS_APART / 2).value);
-    uint64 words[] = {pg_hton64(first), pg_hton64(first), pg_hton64(gateway_cluster().incarnation)};
+    TransactionId low = Min(Max((uint32)(last + XIDS_APART / 2), 4), PG_UINT32_MAX - 2) & ~1;
+    uint64 first = FullTransactionIdFromEpochAndXid((last >> 32) + 1, low).value;
+    uint64 words[] = {pg_hton64(first), pg_hton64(first + 2), pg_hton64(gateway_cluster().incarnation)};
     return bytes_copy(CurrentMemoryContext, (Bytes){(char *)words, sizeof words});
 }
 
-/* Returns the cluster's first global id, and stores the counter if there is none. */
-static uint64 ensure_counter(void) {
+uint64 global_xid_first(void) {
     Pair counter = {.key = XID_COUNTER_KEY};
     gateway_get(CONNECTION_SIDE, &(Moment){MOMENT_NEWEST}, &counter, 1);
     if (!counter.value.data) {
@@ -72,19 +77,55 @@ uint64 global_xid_assign(void) {
     /* Like PostgreSQL's function, this gives the transaction a local id too. The views find the global one by it. */
     GetTopTransactionId();
     scratch_begin();
-    if (!writers_know_xids()) ensure_counter();
+    if (!writers_know_xids()) global_xid_first();
     own.has_asked = true;
     uint64 id = gateway_begin_xid(0);
     running[MyProcNumber] = own.id = (TransactionId)id == own.avoided ? gateway_begin_xid(0) : id;
-    writers_note_next_xid(id_after(own.id));
+    writers_note_next_xid(global_xid_after(own.id));
     scratch_end();
     return own.id;
 }
 
 uint64 global_xid_if_assigned(void) { return own.id; }
 
+/* A row is most often of the latest savepoint. */
+TransactionId global_xid_of_savepoint(TransactionId local, bool takes) {
+    for (int at = list_length(own.local_savepoints) - 1; at >= 0; at--) {
+        if (lfirst_xid(list_nth_cell(own.local_savepoints, at)) == local)
+            return lfirst_xid(list_nth_cell(own.global_savepoints, at));
+    }
+    if (!takes) return own.id;
+    global_xid_assign();
+    scratch_begin();
+    TransactionId global = gateway_begin_xid(FLAG_GIVE_UP);
+    scratch_end();
+    MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+    own.global_savepoints = lappend_xid(own.global_savepoints, global);
+    own.local_savepoints = lappend_xid(own.local_savepoints, local);
+    MemoryContextSwitchTo(caller);
+    return global;
+}
+
+List *global_xids_of_savepoints(void) { return own.global_savepoints; }
+
 void global_xid_before_write(void) {
     if (!own.id) writer_begin();
+}
+
+TransactionId global_xid_for_row(void) {
+    if (own.id) return own.id;
+    writer_begin();
+    own.has_stored_bounds = true;
+    return writers_next_xid();
+}
+
+bool global_xid_has_stored_bounds(void) { return own.has_stored_bounds; }
+
+void global_xid_pass_bounds(void) {
+    scratch_begin();
+    if (!writers_know_xids()) global_xid_first();
+    writers_announce(global_xid_after(gateway_begin_xid(FLAG_GIVE_UP)));
+    scratch_end();
 }
 
 void global_xid_prepare_feed(void) {
@@ -113,12 +154,12 @@ static TransactionId local_id_of(TransactionId xid) {
  * PostgreSQL's age() measures from one fixed xid throughout a transaction, so the counter too is read only once in
  * each.
  */
-static bool age_by_global_counter(TransactionId xid, int32 *age) {
+static bool age_by_global_counter(TransactionId xid, bool is_xmin, int32 *age) {
     static LocalTransactionId read_in;
     static uint64 first, next;
     bool is_local = TransactionIdFollowsOrEquals(xid, TransamVariables->oldestClogXid) &&
                     TransactionIdPrecedesOrEquals(xid, ReadNextTransactionId());
-    if (!TransactionIdIsNormal(xid) || is_local) return false;
+    if (!TransactionIdIsNormal(xid) || (is_local && !is_xmin)) return false;
     if (read_in != MyProc->vxid.lxid) {
         Pair counter = {.key = XID_COUNTER_KEY};
         gateway_get(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, &counter, 1);
@@ -138,9 +179,9 @@ static bool age_by_global_counter(TransactionId xid, int32 *age) {
     return true;
 }
 
-int32 global_xid_age(TransactionId xid) {
+int32 global_xid_age(TransactionId xid, bool is_xmin) {
     int32 age;
-    if (age_by_global_counter(xid, &age)) return age;
+    if (age_by_global_counter(xid, is_xmin, &age)) return age;
     return DatumGetInt32(DirectFunctionCall1(xid_age, TransactionIdGetDatum(local_id_of(xid))));
 }
 
@@ -186,7 +227,7 @@ static void add_writers(GlobalSnapshot *snapshot, Moment moment, uint64 first) {
     if (Max(writers.greatest, first) < snapshot->xmax) return;
     gateway_begin_xid(FLAG_GIVE_UP);
     snapshot->open[snapshot->open_count++] = snapshot->xmax;
-    snapshot->xmax = id_after(snapshot->xmax);
+    snapshot->xmax = global_xid_after(snapshot->xmax);
 }
 
 GlobalSnapshot global_snapshot_at(Moment moment) {
@@ -196,10 +237,11 @@ GlobalSnapshot global_snapshot_at(Moment moment) {
     static Moment last_moment;
     static uint64 last_oldest;
     if (moment_is_past(moment)) refuse("pg_current_snapshot() under ourodb.as_of", "Reset that setting first.");
+    own.has_snapshot = true;
     Bytes counter = NO_BYTES;
     List *open = read_open_ids(moment, moment >= last_moment ? last_oldest : 0, &counter);
-    uint64 first = counter.data ? bytes_word(counter, 0) : ensure_counter();
-    GlobalSnapshot snapshot = {.xmax = counter.data ? bytes_word(counter, sizeof first) : first,
+    uint64 first = counter.data ? bytes_word(counter, 0) : global_xid_first();
+    GlobalSnapshot snapshot = {.xmax = counter.data ? bytes_word(counter, sizeof first) : first + 2,
                                .open = palloc_array(uint64, list_length(open) + 1)};
     foreach_ptr(Pair, pair, open) {
         uint64 id = bytes_word(id_in(pair->key), 0);
@@ -212,8 +254,10 @@ GlobalSnapshot global_snapshot_at(Moment moment) {
     return snapshot;
 }
 
+bool global_snapshot_was_shown(void) { return own.has_snapshot; }
+
 XidOutcome global_xid_outcome(uint64 id) {
-    if (!writers_know_xids()) ensure_counter();
+    if (!writers_know_xids()) global_xid_first();
     Moment moment = MOMENT_NEW;
     moment_refresh();
     Pair pairs[] = {

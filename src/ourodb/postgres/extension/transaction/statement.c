@@ -12,6 +12,11 @@ static bool is_foreign_key_query_under(const Statement *outer) {
     return InNoForceRLSOperation() && !(outer && outer->security_context & SECURITY_NOFORCE_RLS);
 }
 
+bool statement_is_plain_query(void) {
+    PlanState *plan = current_statement->plan;
+    return current_statement->outer == &no_statement && plan && plan->state->es_plannedstmt->commandType == CMD_SELECT;
+}
+
 bool statement_is_of_foreign_key(void) { return is_foreign_key_query_under(current_statement->outer); }
 
 bool statement_starts_query_of_foreign_key(void) { return is_foreign_key_query_under(current_statement); }

@@ -64,6 +64,9 @@ extern Statement *current_statement;
 
 static inline bool statement_is(NodeTag kind) { return current_statement->kind == kind; }
 
+/* Whether this is a client's own SELECT, and not one that a function runs. */
+bool statement_is_plain_query(void);
+
 /* Whether this is PostgreSQL's own query for a foreign key, and not a statement of a trigger that it fires. */
 bool statement_is_of_foreign_key(void);
 /* The same for a plan in ExecutorStart, which isn't the current statement yet. */

@@ -32,6 +32,7 @@
 #include "statement.h"
 
 #include "access/xact.h"
+#include "common/hashfn.h"
 #include "miscadmin.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -106,7 +107,44 @@ void transaction_follow(Snapshot snapshot, Moment moment) {
 
 static Moment *moment_for(ReadView view, const Space *space) { return space_is_private(space) ? &newest : view.moment; }
 
+void transaction_fill_from(Bytes prefix, Bytes source) {
+    Space *space = buffer_space(prefix), *original = buffer_space(source);
+    bool has_snapshot = IsolationUsesXactSnapshot() && !moment_is_open(transaction.moment);
+    space->is_ahead = space_is_private(original) ? original->is_ahead : has_snapshot;
+    memmove(space->basis, space_is_private(original) ? original->basis : source.data, SPACE_BYTES);
+}
+
+static uint64 digest_of(Bytes prefix, Moment moment) {
+    MemoryContext caller = CurrentMemoryContext;
+    uint64 digest = 0;
+    for (Span rest = span_under(prefix); !span_is_empty(rest);) {
+        CHECK_FOR_INTERRUPTS();
+        scratch_begin();
+        Pair *pairs;
+        for (int i = 0, count = rewrites_scan(&moment, &rest, false, PAGE_ROWS_MAX, &pairs); i < count; i++) {
+            digest = hash_bytes_extended((const uint8 *)pairs[i].key.data, pairs[i].key.length, digest);
+            digest = hash_bytes_extended((const uint8 *)pairs[i].value.data, pairs[i].value.length, digest);
+        }
+        rest = span_copy(caller, rest);
+        scratch_end();
+    }
+    return digest;
+}
+
+/* A space that the transaction has filled has no older versions. If others have changed its basis since the snapshot, a
+ * reader would see their commits, where PostgreSQL's wouldn't. Few read after such DDL, so only they pay for the test.
+ */
+static void check_basis(const Space *space) {
+    Bytes basis = bytes_copy(CurrentMemoryContext, (Bytes){space->basis, SPACE_BYTES});
+    if (digest_of(basis, transaction.moment) != digest_of(basis, MOMENT_NEWEST))
+        ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+                errmsg("could not serialize access to a table that has changed before this transaction rewrote it"),
+                errhint("The transaction might succeed if it locks the table before its first query."));
+    foreach_ptr(Space, other, buffer_spaces()) other->is_ahead &= memcmp(other->basis, basis.data, SPACE_BYTES) != 0;
+}
+
 static void check_reader(ReadView view, const Space *space) {
+    if (space && space->is_ahead && view.moment == &transaction.moment) check_basis(space);
     if (!space || view.command >= space->first_reader) return;
     refuse("reading a table as it was before the transaction's own index build, rewrite or large COPY",
            "Declare the cursor afterwards, or make the function that reads the table VOLATILE.");

@@ -91,3 +91,6 @@ void transaction_roll_back(SubTransactionId first);
 
 /* Forgets the transaction, after PostgreSQL's own commit or abort. */
 void transaction_end(bool is_committed);
+
+/* Notes that a new space was filled from the newest keys of another, and not from those of the transaction's snapshot. */
+void transaction_fill_from(Bytes prefix, Bytes source);

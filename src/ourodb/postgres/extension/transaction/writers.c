@@ -52,6 +52,8 @@ void writers_note_next_xid(uint64 next) {
 
 bool writers_know_xids(void) { return shared->next_xid > BOUND_BEFORE_ALL; }
 
+uint64 writers_next_xid(void) { return writers_know_xids() ? shared->next_xid : 0; }
+
 /* Reads the next global xid from the stored counter, if this server doesn't know it yet. A server normally learns it
  * from the request that each snapshot sends to all servers, but a new server has missed those. With too low a value,
  * its writers would make the xmin of later snapshots fall.
@@ -147,6 +149,11 @@ WriterBounds writers_at(Moment moment, uint64 next) {
                 errmsg("the snapshot overlaps a transaction from before the cluster's first global transaction id"),
                 errhint("Try again once that transaction has ended."));
     return agree_on(bounds, moment);
+}
+
+void writers_announce(uint64 next) {
+    uint64 request[] = {pg_hton64(MOMENT_NEWEST), pg_hton64(next)};
+    status_ask(ALL_SERVERS, STATUS_WRITERS, request, sizeof request);
 }
 
 void writers_init(void) {

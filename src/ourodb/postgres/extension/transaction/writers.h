@@ -30,3 +30,9 @@ void writer_end(bool is_in_store);
  * the next xid.
  */
 WriterBounds writers_at(Moment moment, uint64 next);
+
+/* The next global id as far as this server knows, or 0 if it knows of none. */
+uint64 writers_next_xid(void);
+
+/* Tells all servers the next global id, so that no later bound is lower. */
+void writers_announce(uint64 next);

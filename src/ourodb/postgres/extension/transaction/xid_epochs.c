@@ -4,6 +4,9 @@
  * lower ids than the source's, the reader would never see another message. PostgreSQL's remedy is `pg_resetwal -e` on a
  * stopped server. We also change only the epoch, the upper half of an id, but while the cluster serves.
  *
+ * Commit timestamps are looked up by the lower half alone. So that is raised too, or the source's ids would get the
+ * times of the cluster's later commits.
+ *
  * The stored ceiling and the global counter simply move to the new epoch, and later servers begin above them (xids.py).
  */
 
@@ -11,7 +14,9 @@
 
 #include "../base/gateway.h"
 #include "../format/catalog_keys.h"
+#include "global_xids.h"
 
+#include "access/commit_ts.h"
 #include "fmgr.h"
 #include "miscadmin.h"
 
@@ -27,6 +32,12 @@ static Bytes with_epoch(Bytes value, Size offset, uint64 epoch) {
     return copy;
 }
 
+static void raise_lower_half(Bytes counter, TransactionId source) {
+    uint64 next = bytes_word(counter, sizeof next);
+    next = pg_hton64(Max(next, epoch_of(next) << 32 | (source & ~1)));
+    memcpy((char *)counter.data + sizeof next, &next, sizeof next);
+}
+
 /* Makes all ids that are given out from now on greater than this one. `ouro import` declares it in pg_temp, so later
  * releases have to keep its name. A rollback doesn't undo it.
  */
@@ -38,12 +49,14 @@ Datum ourodb_raise_xids(PG_FUNCTION_ARGS) {
     if (passed > EPOCH_MAX)
         ereport(ERROR, errcode(ERRCODE_NUMERIC_VALUE_OUT_OF_RANGE),
                 errmsg("OuroDB cannot raise its transaction ids beyond epoch %d", EPOCH_MAX));
+    if (track_commit_timestamp) global_xid_first();
     /* Lock the counter of global xids before the ceiling, the stored upper bound of local xids. A starting server locks
      * them in the same order, so the two can't deadlock.
      */
     Pair counter = {.key = XID_COUNTER_KEY}, ceiling = {.key = XID_CEILING_KEY};
     gateway_lock(CONNECTION_SIDE, &counter, 1, LockTupleExclusive, 0);
     if (counter.value.data) counter.value = bytes_copy(CurrentMemoryContext, counter.value);
+    if (counter.value.data) raise_lower_half(counter.value, DatumGetUInt64(PG_GETARG_DATUM(0)));
     gateway_lock(CONNECTION_SIDE, &ceiling, 1, LockTupleExclusive, 0);
     bytes_require(ceiling.value, sizeof(uint64), "ceiling of transaction ids");
     uint64 highest = epoch_of(bytes_word(ceiling.value, 0));
@@ -52,7 +65,8 @@ Datum ourodb_raise_xids(PG_FUNCTION_ARGS) {
      */
     uint64 current = counter.value.data ? epoch_of(bytes_word(counter.value, sizeof(uint64))) : highest + 1;
     if (current > passed) {
-        gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
+        if (counter.value.data) gateway_commit(CONNECTION_SIDE, NULL, 0, &counter, 1);
+        else gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
         PG_RETURN_VOID();
     }
     /* `passed` is the epoch of the xids of the database that is being imported. Leave the whole next epoch unused, as a

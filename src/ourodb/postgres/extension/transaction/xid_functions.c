@@ -4,12 +4,22 @@
 
 #include "../base/builtins.h"
 #include "global_xids.h"
+#include "statement.h"
+#include "writers.h"
 
 #include "access/xact.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 
-static Datum current_id(PG_FUNCTION_ARGS) { return UInt64GetDatum(global_xid_assign()); }
+/* A client that asks in a plain query, before any write, may keep the id as a checkpoint, and later look for the rows
+ * with a higher xmin. Their table may have no mark yet, so all servers must raise their bounds.
+ */
+static Datum current_id(PG_FUNCTION_ARGS) {
+    bool may_be_checkpoint = !TransactionIdIsValid(GetTopTransactionIdIfAny()) && statement_is_plain_query();
+    uint64 id = global_xid_assign();
+    if (may_be_checkpoint) writers_announce(global_xid_after(id));
+    return UInt64GetDatum(id);
+}
 
 /* Replaces pg_current_xact_id_if_assigned(). Applications call it to learn whether the transaction has written, but a
  * writer gets a global xid only when it asks. So decide by the local xid: if there is one, return the global xid, and

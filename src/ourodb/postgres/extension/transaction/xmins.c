@@ -1,33 +1,38 @@
-/* Keeps a row's xmin equal to its writer's global id, and different from the ids that it could be mistaken for.
+/* Shows SQL an xmin that rises over all servers, as syncing and optimistic locking need it.
  *
- * Until the commit a row has the local id, by which PostgreSQL's foreign keys and ON CONFLICT know it as their own.
- * Only SQL is shown the global id, and the commit stores that. The rows of a savepoint keep its own id, as in
- * PostgreSQL.
+ * A row's own xmin is its server's local id, by which PostgreSQL's foreign keys and ON CONFLICT know it as theirs. SQL
+ * is shown the row's *global writer* (rows.h) instead: the global id of its transaction, or else a bound that stands in
+ * for one. The writers of a table whose xmin is read always take an id (xmin_marks.c).
  *
- * Each server has its own counter, so the 32 bits of two transactions can be equal. Where that would do harm, one of
- * the two is shifted.
+ * Catalogs and temporary tables lie in local heaps, and have only local ids. Their 32 bits can equal a global id's.
+ * Where that would do harm, they are shifted.
  */
 
 #include "xmins.h"
 
 #include "../base/builtins.h"
+#include "../base/errors.h"
 #include "../base/imports.h"
+#include "../base/servers.h"
 #include "../format/keys.h"
 #include "buffer.h"
 #include "global_xids.h"
+#include "transaction.h"
+#include "xmin_marks.h"
 
 #include "access/sysattr.h"
 #include "access/xact.h"
+#include "catalog/pg_largeobject.h"
+#include "catalog/pg_largeobject_metadata.h"
+#include "catalog/pg_shdepend.h"
 #include "miscadmin.h"
 #include "utils/expandedrecord.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/relfilenumbermap.h"
+#include "utils/snapmgr.h"
 
-/* They differ, so that an xmin that was shown for a row never matches its next version. */
-enum { SHIFT_OF_SHOWN = 1 << 29, SHIFT_OF_STORED = 1 << 30 };
-
-enum { TEMPORARY_WRITERS_MAX = 1 << 16, COMMANDS_MAX = 1 << 24 };
+enum { SHIFT_OF_SHOWN = 1 << 29, TEMPORARY_WRITERS_MAX = 1 << 16 };
 
 typedef struct {
     TransactionId local;
@@ -37,43 +42,12 @@ typedef struct {
 /* The session's latest transactions with temporary tables, whose rows keep the local id. Indexed by that id. */
 static XidPair temporary_writers[TEMPORARY_WRITERS_MAX];
 
-/* The session may ask for its id just after it has read an own row's xmin. That read then has to take the id. */
-static bool compares_with_id;
-
-/* The commands whose rows have shown the local id. A client may hold it for optimistic locking, so they keep it. */
-static Bitmapset *kept_commands;
-
 static SystemColumnReader read_heap_slot, read_buffer_slot;
-
-static TransactionId shifted(TransactionId xid, uint32 shift) { return Max(xid + shift, FirstNormalTransactionId); }
-
-void xmins_expect_comparisons(void) { compares_with_id = true; }
-
-static bool keeps_local_id(CommandId command) {
-    return !global_xid_if_assigned() || bms_is_member(command % COMMANDS_MAX, kept_commands);
-}
-
-/* Returns the xmin that SQL sees for a row that this transaction has written. A subtransaction's row shows its own xid.
- * A trigger that reads OLD.xmin or NEW.xmin probably compares it with pg_current_xact_id(), so it gets the global xid.
- * The client doesn't see that read, so it leaves `kept_commands` alone: the set of commands whose rows have shown the
- * client the local xid, and must be stored with it.
- */
-static TransactionId shown_as_own(HeapTupleHeader header, bool is_for_trigger) {
-    TransactionId xmin = HeapTupleHeaderGetRawXmin(header);
-    CommandId command = HeapTupleHeaderGetRawCommandId(header);
-    if (xmin != GetTopTransactionIdIfAny()) return xmin;
-    if (is_for_trigger) return global_xid_assign();
-    bool shows_local = !compares_with_id && keeps_local_id(command);
-    MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
-    kept_commands = (shows_local ? bms_add_member : bms_del_member)(kept_commands, command % COMMANDS_MAX);
-    MemoryContextSwitchTo(caller);
-    return shows_local ? xmin : global_xid_assign();
-}
 
 static TransactionId shown_as_foreign(TransactionId xmin) {
     global_xid_avoid(xmin);
     bool seems_own = xmin == (TransactionId)global_xid_if_assigned() || TransactionIdIsCurrentTransactionId(xmin);
-    return seems_own ? shifted(xmin, SHIFT_OF_SHOWN) : xmin;
+    return seems_own ? Max(xmin + SHIFT_OF_SHOWN, FirstNormalTransactionId) : xmin;
 }
 
 /* Whether PostgreSQL's executor itself is reading xmin, as ON CONFLICT does to recognize its own rows, and so needs the
@@ -82,76 +56,121 @@ static TransactionId shown_as_foreign(TransactionId xmin) {
  */
 static bool is_read_by_executor(void) { return strcmp(CurrentMemoryContext->name, "ExecutorState") == 0; }
 
-/* Returns the xmin to show for a row. `is_local`: the row lies in one of PostgreSQL's own heap pages, as those of
- * catalogs and temporary tables do, and not in the store.
- */
-static TransactionId shown_xmin(HeapTuple row, bool is_local, bool is_for_trigger) {
+static TransactionId xmin_in_heap(HeapTuple row) {
     TransactionId xmin = HeapTupleHeaderGetRawXmin(row->t_data);
     if (!TransactionIdIsNormal(xmin)) return xmin;
-    if (is_local ? TransactionIdIsCurrentTransactionId(xmin) : row_header_is_own(row->t_data))
-        return is_read_by_executor() ? xmin : shown_as_own(row->t_data, is_for_trigger);
+    if (TransactionIdIsCurrentTransactionId(xmin))
+        return xmin == GetTopTransactionIdIfAny() && !is_read_by_executor() ? global_xid_assign() : xmin;
     XidPair writer = temporary_writers[xmin % TEMPORARY_WRITERS_MAX];
-    bool was_global = is_local && row->t_tableOid >= FirstNormalObjectId && writer.local == xmin;
-    return shown_as_foreign(was_global ? writer.global : xmin);
+    return shown_as_foreign(row->t_tableOid >= FirstNormalObjectId && writer.local == xmin ? writer.global : xmin);
 }
 
-static Datum shown_column(HeapTuple row, bool is_local, bool is_for_trigger, int column, Datum stored) {
-    if (column == MinTransactionIdAttributeNumber)
-        return TransactionIdGetDatum(shown_xmin(row, is_local, is_for_trigger));
-    bool is_own_xmax = column == MaxTransactionIdAttributeNumber && global_xid_if_assigned() &&
-                       DatumGetTransactionId(stored) == GetTopTransactionIdIfAny();
-    return is_own_xmax ? TransactionIdGetDatum(global_xid_if_assigned()) : stored;
+/* A commit between the snapshot and the mark may have the xmin of the version that it has replaced, or one below the
+ * highest that this reader sees. The reader would then overlook that commit for good.
+ */
+static void check_snapshot(Oid table, XminMark mark) {
+    if (is_standby || !ActiveSnapshotSet()) return;
+    Moment moment = *view_of(GetActiveSnapshot()).moment;
+    if (moment_time(moment) < mark.since && !moment_is_past(moment))
+        ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+                errmsg("the snapshot is older than the first read of xmin in \"%s\"", get_rel_name(table)),
+                errhint("The transaction will succeed if retried."));
 }
+
+/* A history trigger takes a row for its transaction's own if its xmin lies within a snapshot's bounds. A committed row's
+ * may lie there, since a bound lags behind the ids. So to such a trigger the row is frozen. Without a mark, so is a row
+ * that has no id: no client has seen its xmin, and a trigger alone shouldn't make the table's writers pay.
+ */
+static bool is_frozen_for_trigger(Oid table, TransactionId writer) {
+    return global_snapshot_was_shown() || (global_xid_is_bound(writer) && !xmin_marks_cover(table));
+}
+
+static TransactionId xmin_in_store(HeapTuple row, bool is_for_trigger) {
+    TransactionId local = HeapTupleHeaderGetRawXmin(row->t_data);
+    Oid table = row->t_tableOid;
+    if (!TransactionIdIsNormal(local)) return local;
+    bool is_own = row_header_is_own(row->t_data);
+    if (is_read_by_executor()) return is_own ? local : shown_as_foreign(local);
+    if (is_own) return local == GetTopTransactionIdIfAny() ? global_xid_assign() : global_xid_of_savepoint(local, true);
+    TransactionId writer = row_header_global_writer(row->t_data);
+    if (is_for_trigger && is_frozen_for_trigger(table, writer)) return FrozenTransactionId;
+    if (is_for_trigger && TransactionIdIsValid(writer)) return writer;
+    XminMark mark = xmin_mark_of(table);
+    if (!is_for_trigger) check_snapshot(table, mark);
+    return TransactionIdIsValid(writer) ? writer : mark.floor;
+}
+
+/* Row locks are kept at the leaders. Only an upsert's RETURNING has an xmax, which tells its updates from its inserts. */
+static TransactionId xmax_in_store(HeapTuple row) {
+    if (row->t_tableOid >= FirstNormalObjectId && !row_header_is_own(row->t_data))
+        refuse("xmax of a row that another transaction has written", "pg_locks shows who waits for whom.");
+    return row->t_data->t_infomask & HEAP_XMAX_INVALID ? InvalidTransactionId : HeapTupleHeaderGetRawXmax(row->t_data);
+}
+
+/* These rows are made up from what the store has of the objects, which doesn't name their writers. */
+static bool is_of_large_object(HeapTuple row) {
+    Oid table = row->t_tableOid;
+    return HeapTupleHeaderGetRawXmin(row->t_data) == FrozenTransactionId &&
+           (table == LargeObjectRelationId || table == LargeObjectMetadataRelationId ||
+            table == SharedDependRelationId);
+}
+
+/* `is_local`: the row lies in one of PostgreSQL's own heap pages, and not in the store. */
+static Datum shown_column(HeapTuple row, bool is_local, bool is_for_trigger, int column, Datum stored) {
+    if (column == MinTransactionIdAttributeNumber && is_of_large_object(row))
+        refuse("xmin in the catalogs of large objects", "Leave that column out.");
+    if (column == MinTransactionIdAttributeNumber)
+        return TransactionIdGetDatum(is_local ? xmin_in_heap(row) : xmin_in_store(row, is_for_trigger));
+    if (column != MaxTransactionIdAttributeNumber) return stored;
+    TransactionId xmax = is_local ? DatumGetTransactionId(stored) : xmax_in_store(row);
+    bool is_own = global_xid_if_assigned() && xmax == GetTopTransactionIdIfAny();
+    return TransactionIdGetDatum(is_own ? global_xid_if_assigned() : xmax);
+}
+
+/* A copy of a heap's row may lie in any kind of slot, as after RETURNING or in a recheck. But a row from the store never
+ * has a valid pointer in t_ctid.
+ */
+static bool is_in_heap(HeapTuple row) { return ItemPointerIsValid(&row->t_data->t_ctid); }
 
 static Datum read_slot(TupleTableSlot *slot, int column, bool *is_null) {
     Datum stored = (TTS_IS_BUFFERTUPLE(slot) ? read_buffer_slot : read_heap_slot)(slot, column, is_null);
     HeapTuple row = ((HeapTupleTableSlot *)slot)->tuple;
-    return shown_column(row, TTS_IS_BUFFERTUPLE(slot), false, column, stored);
+    return shown_column(row, TTS_IS_BUFFERTUPLE(slot) || is_in_heap(row), false, column, stored);
 }
 
 /* Replaces expanded_record_fetch_field in PL/pgSQL, which reads OLD.xmin and NEW.xmin without a tuple slot, and so
- * bypasses read_slot. With no slot type to go by, t_ctid tells where the row is from: it is a valid pointer only in a
- * row from a local heap page (a catalog or a temporary table), and not in one from the store.
+ * bypasses read_slot.
  */
 static Datum read_record(ExpandedRecordHeader *record, int column, bool *is_null) {
     Datum stored = expanded_record_fetch_field(record, column, is_null);
     if (column > 0 || *is_null) return stored;
-    return shown_column(record->fvalue, ItemPointerIsValid(&record->fvalue->t_data->t_ctid), true, column, stored);
+    return shown_column(record->fvalue, is_in_heap(record->fvalue), true, column, stored);
 }
 
-static bool holds_rows(const Space *space) {
+/* The table whose rows lie in a space, or InvalidOid. */
+static Oid table_of(const Space *space) {
     uint64 numbers = bytes_word(space_prefix(space), 0);
-    if (numbers >> 32 != MyDatabaseId || (Oid)numbers < FirstNormalObjectId) return false;
-    char kind = get_rel_relkind(RelidByRelfilenumber(InvalidOid, (Oid)numbers));
-    return kind == RELKIND_RELATION || kind == RELKIND_MATVIEW;
+    if (numbers >> 32 != MyDatabaseId || (Oid)numbers < FirstNormalObjectId) return InvalidOid;
+    Oid relation = RelidByRelfilenumber(InvalidOid, (Oid)numbers);
+    char kind = get_rel_relkind(relation);
+    return kind == RELKIND_RELATION || kind == RELKIND_MATVIEW ? relation : InvalidOid;
 }
 
-static bool may_be_row(Bytes value) { return value.length >= (int)(sizeof(RowHead) + SizeofHeapTupleHeader); }
+static bool is_written(const Space *space) { return space->write_count > 0 || space->last_loaded.data; }
 
-/* Returns the xmin with which the commit is to store a row, or InvalidTransactionId if the row needs no change.
- * `former` is the committed version that the row replaces. If that has the same xmin, the new one is shifted, so that
- * optimistic locking by xmin notices the update.
- */
-static TransactionId final_xmin(Row row, Bytes former) {
-    if (!may_be_row(row.value) || key_is_of_long_value(row.key) || !row_is_own(row.value)) return InvalidTransactionId;
-    TransactionId local = row_fields(row.value).t_xmin;
-    bool stays_local = local != GetTopTransactionIdIfAny() || keeps_local_id(row_fields(row.value).t_field3.t_cid);
-    TransactionId xmin = stays_local ? local : global_xid_if_assigned();
-    if (may_be_row(former) && row_fields(former).t_xmin == xmin) xmin = shifted(xmin, SHIFT_OF_STORED);
-    return xmin == local ? InvalidTransactionId : xmin;
+/* Returns the id that a row lacks, or InvalidTransactionId. Only a savepoint whose xmin was shown has an id of its own. */
+static TransactionId lacking_id(Row row) {
+    bool is_own = row.value.length >= (int)(sizeof(RowHead) + SizeofHeapTupleHeader) &&
+                  !key_is_of_long_value(row.key) && row_is_own(row.value);
+    TransactionId id = is_own ? global_xid_of_savepoint(row_fields(row.value).t_xmin, false) : InvalidTransactionId;
+    return is_own && row_global_writer(row.value) != id ? id : InvalidTransactionId;
 }
 
 static void stamp_buffered_rows(Space *space) {
-    bool is_table = false;
     TreePlace gap = buffer_start(space);
     for (BufferItem *item; (item = buffer_step(&gap, false));) {
-        if (!item->write) continue;
-        Row row = {item->key, item->write->value};
-        TransactionId xmin = final_xmin(row, item->grant ? item->grant->stored : NO_BYTES);
-        if (!TransactionIdIsValid(xmin)) continue;
-        is_table = is_table || holds_rows(space);
-        if (!is_table) return;
-        row_set_xmin(row.value, xmin);
+        TransactionId id = item->write ? lacking_id((Row){item->key, item->write->value}) : InvalidTransactionId;
+        if (TransactionIdIsValid(id)) row_set_global_writer(item->write->value, id);
     }
 }
 
@@ -163,9 +182,9 @@ static void stamp_loaded_rows(Space *space) {
         Row *rows;
         int count = gateway_scan(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, &rest, false, PAGE_ROWS_MAX, &rows);
         for (int i = 0; i < count; i++) {
-            TransactionId xmin = final_xmin(rows[i], NO_BYTES);
-            if (TransactionIdIsValid(xmin) && !item_write_seen(buffer_find(rows[i].key), InvalidCommandId))
-                row_set_xmin(buffer_put(rows[i].key, rows[i].value, FirstCommandId)->write->value, xmin);
+            TransactionId id = lacking_id(rows[i]);
+            if (TransactionIdIsValid(id) && !item_write_seen(buffer_find(rows[i].key), InvalidCommandId))
+                row_set_global_writer(buffer_put(rows[i].key, rows[i].value, FirstCommandId)->write->value, id);
         }
         buffer_relieve(space_prefix(space));
         rest.first = bytes_copy(caller, rest.first);
@@ -173,25 +192,33 @@ static void stamp_loaded_rows(Space *space) {
     }
 }
 
-void xmins_before_commit(void) {
-    XidPair own = {GetTopTransactionIdIfAny(), global_xid_if_assigned()};
-    bool is_global = TransactionIdIsValid(own.global);
-    compares_with_id |= is_global && kept_commands;
-    if (is_global) CommandCounterIncrement();
-    if (is_global && !kept_commands && MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE)
-        temporary_writers[own.local % TEMPORARY_WRITERS_MAX] = own;
+static bool has_written_marked_table(void) {
+    CommandCounterIncrement();
     foreach_ptr(Space, space, buffer_spaces()) {
+        Oid table = is_written(space) ? table_of(space) : InvalidOid;
+        if (OidIsValid(table) && xmin_marks_cover(table)) return true;
+    }
+    return false;
+}
+
+void xmins_before_commit(void) {
+    bool has_bounds = global_xid_has_stored_bounds();
+    if (has_bounds && !global_xid_if_assigned() && xmin_marks_begin_commit() && has_written_marked_table())
+        global_xid_assign();
+    XidPair own = {GetTopTransactionIdIfAny(), global_xid_if_assigned()};
+    if (!TransactionIdIsValid(own.global)) return;
+    if (MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE) temporary_writers[own.local % TEMPORARY_WRITERS_MAX] = own;
+    if (!has_bounds && !global_xids_of_savepoints()) return;
+    CommandCounterIncrement();
+    foreach_ptr(Space, space, buffer_spaces()) {
+        if (!is_written(space) || !OidIsValid(table_of(space))) continue;
         stamp_buffered_rows(space);
-        if (is_global && space->last_loaded.data && holds_rows(space)) stamp_loaded_rows(space);
+        if (space->last_loaded.data) stamp_loaded_rows(space);
     }
 }
 
-static void on_transaction(XactEvent event, void *argument) {
-    if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) kept_commands = NULL;
-}
-
 void xmins_init(void) {
-    RegisterXactCallback(on_transaction, NULL);
+    xmin_marks_init();
     read_heap_slot = builtin_replace_system_columns(&TTSOpsHeapTuple, read_slot);
     read_buffer_slot = builtin_replace_system_columns(&TTSOpsBufferHeapTuple, read_slot);
     void *plpgsql = load_external_function("$libdir/plpgsql", "plpgsql_call_handler", true, NULL);

@@ -1,11 +1,8 @@
-/* The xmin that SQL sees and that a commit stores. */
+/* The xmin and xmax that SQL sees, and the id that a commit stores. */
 
 #pragma once
 
 void xmins_init(void);
 
-/* From now on, a read of an own row's xmin takes a global id in this session. */
-void xmins_expect_comparisons(void);
-
-/* Gives the transaction's rows their final xmin. After that, row_is_own may not know them. */
+/* Takes a global id if the transaction has written a marked table, and gives its rows the id that it then has. */
 void xmins_before_commit(void);

@@ -91,10 +91,11 @@ void build_put(Bytes key, Bytes value) {
     if (space->written_bytes >= LOAD_BYTES) buffer_relieve(key);
 }
 
-void build_finish(Bytes space) {
+void build_finish(Bytes space, Bytes source) {
     Assert(space_is_private(buffer_space(space)));
     buffer_relieve(space);
     buffer_space(space)->first_reader = GetCurrentCommandId(false);
+    transaction_fill_from(space, source);
 }
 
 static void sort_pair(Build *build, Pair pair, int unique_bytes) {
@@ -238,7 +239,7 @@ static bool is_duplicate(Build *build, Bytes value, IndexValues *own) {
            entry_find_twin(build->table, build->index, build->view, own->values, own->nulls, row.key).value.data;
 }
 
-static void load_sorted(Build *build, Bytes space) {
+static void load_sorted(Build *build, Bytes space, Bytes source) {
     scratch_begin();
     while (next_sorted(build)) {
         IndexValues own;
@@ -249,7 +250,7 @@ static void load_sorted(Build *build, Bytes space) {
     }
     scratch_end();
     tuplesort_end(build->sort);
-    build_finish(space);
+    build_finish(space, source);
 }
 
 static void rebuild(Relation table, Oid index) {
@@ -277,7 +278,7 @@ static void fill_order_entries(Build build) {
     if (!build.layout) return;
     *build.counts = (IndexBuildResult){0};
     sort_rows(&build);
-    load_sorted(&build, build.layout->space);
+    load_sorted(&build, build.layout->space, relation_space(build.table));
 }
 
 /* A rebuild of the primary key would move the rows once more. */
@@ -291,8 +292,9 @@ static void renew_order_entries(Relation table, Oid primary) {
 /* Loads the sorted rows into a new space, and builds the table's indexes anew. */
 static void move_sorted_rows(Build *build, SpaceDescriptor descriptor) {
     Relation table = build->table;
-    Space *former = buffer_space(relation_space(table));
-    load_sorted(build, successor_with(table, descriptor));
+    Bytes source = relation_space(table);
+    Space *former = buffer_space(source);
+    load_sorted(build, successor_with(table, descriptor), source);
     /* PostgreSQL rewrites nothing here, so earlier snapshots would still find their rows. */
     if (!former || former->past != PAST_NONE) buffer_space(relation_space(table))->past = PAST_UNKNOWN;
     foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
@@ -345,7 +347,7 @@ static void fill_index(Build *build, bool needs_move) {
     if (build->layout->has_entries) {
         if (build->layout->format == FORMAT_LISTS) sort_vectors(build);
         else sort_rows(build);
-        load_sorted(build, build->layout->space);
+        load_sorted(build, build->layout->space, relation_space(build->table));
         return;
     }
     if (needs_move) rekey(build);
@@ -495,7 +497,7 @@ double build_copy(Relation from, Relation to) {
         scratch_end();
     }
     cursor_close(cursor);
-    build_finish(relation_space(to));
+    build_finish(relation_space(to), relation_space(from));
     buffer_copies_space(relation_space(to), relation_space(from));
     /* PostgreSQL now forgets the defaults of added columns, which the old rows lack. */
     if (columns->constr && columns->constr->missing) buffer_space(relation_space(to))->past = PAST_UNKNOWN;

@@ -17,7 +17,7 @@ Bytes build_successor(Relation relation);
 void build_put(Bytes key, Bytes value);
 
 /* Closes a filled space to the commands that began earlier. */
-void build_finish(Bytes space);
+void build_finish(Bytes space, Bytes source);
 
 /* Whether a build gives an index keys. Any other stays empty. */
 bool build_fills(Relation index);

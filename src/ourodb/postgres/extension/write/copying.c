@@ -70,7 +70,7 @@ static void move_to_new_space(Relation relation) {
         scratch_end();
     }
     cursor_close(cursor);
-    build_finish(new);
+    build_finish(new, old);
     buffer_copies_space(new, old);
     if (!IsSubTransaction() && buffer_space(old)) buffer_clear(buffer_space(old));
 }

@@ -195,9 +195,10 @@ static void give_up_rest(const Version *version) {
 }
 
 Bytes long_values_store(Relation table, RowHead head, HeapTuple tuple, CommandId command, Bytes former) {
-    global_xid_before_write();
+    TransactionId writer = global_xid_for_row();
     Version version = {table, table, .former = former};
     Bytes value = value_of(&version, head, tuple, command);
+    row_set_global_writer(value, writer);
     give_up_rest(&version);
     return value;
 }

@@ -160,7 +160,9 @@ static void stamp(Relation table, TupleTableSlot *slot, ItemPointerData ctid, Co
     tuple->t_self = ctid;
     tuple->t_tableOid = slot->tts_tableOid;
     /* Applications tell the update of an upsert from its insert by xmax. */
-    if (was_locked) HeapTupleHeaderSetXmax(tuple->t_data, GetCurrentTransactionId());
+    if (!was_locked) return;
+    HeapTupleHeaderSetXmax(tuple->t_data, GetCurrentTransactionId());
+    tuple->t_data->t_infomask &= ~HEAP_XMAX_INVALID;
 }
 
 /* The primary key's claim follows with the entries of the other indexes. */

@@ -35,12 +35,20 @@ from ourodb.replication.kv.messages.protocol import (
     XID_COUNTER_KEY,
 )
 
-FIRST_NORMAL_XID: Final = 3
-"""PostgreSQL reserves the lower values of an id's last 32 bits."""
+FIRST_EVEN_XID: Final = 4
+"""PostgreSQL reserves the values up to 2 of an id's last 32 bits."""
 
 
-def xid_after(xid: int) -> int:
-    return xid + 1 if (xid + 1) % (1 << 32) else xid + 1 + FIRST_NORMAL_XID
+def take_xid(next_xid: int) -> tuple[int, int]:
+    """Return the id to give out, and the counter's value after it.
+
+    The counter's values are even, and never given out. A row whose writer has no id shows such a value as its xmin
+    (``xmins.c``), which must be lower than each id that a client gets later.
+    """
+    xid = (next_xid + 1) | 1
+    if xid % (1 << 32) < FIRST_EVEN_XID:
+        xid += FIRST_EVEN_XID
+    return xid, xid + 1 if (xid + 1) % (1 << 32) else xid + 1 + FIRST_EVEN_XID
 
 
 class GlobalXids:
@@ -104,8 +112,8 @@ class GlobalXids:
         first, next_xid, incarnation = XID_COUNTER.unpack(locked.cells[0] or b"")
         batch = []
         for number, call in self._waiting.items():
-            batch.append((number, call, next_xid.to_bytes(8)))
-            next_xid = xid_after(next_xid)
+            taken, next_xid = take_xid(next_xid)
+            batch.append((number, call, taken.to_bytes(8)))
         keys = [OPEN_XIDS + xid for _, call, xid in batch if not call.flags & GIVE_UP]
         values: list[bytes | None] = [self._ranges.seat.to_bytes(8)] * len(keys)
         values.append(XID_COUNTER.pack(first, next_xid, incarnation))

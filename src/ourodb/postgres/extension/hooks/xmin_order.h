@@ -1,5 +1,0 @@
-/* Refuses queries that order rows by xmin. */
-
-#pragma once
-
-void xmin_order_init(void);
