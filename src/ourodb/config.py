@@ -38,6 +38,7 @@ NO_SINGLE_SERVER = (
     " load_balance_hosts"
 )
 """The answer to any request for a cluster with one PostgreSQL server."""
+DEFAULT_DATA = "ouro-data"
 DEFAULT_PEER_PORT = 7000
 DEFAULT_POSTGRES_PORT = 5432
 HOST_NAME = re.compile(r"[^\s:/?#@*\[\]]+")
@@ -76,7 +77,7 @@ class Config:
         " machine's own name and those of --listen and --advertise. It refuses others, because web pages"
         " could use them.",
     )
-    data: str = _option("ouro-data", "Data directory of this node.")
+    data: str = _option(DEFAULT_DATA, "Data directory of this node.")
     advertise: str = _option(
         "", "Address at which other nodes and clients reach this one; --listen if not given."
     )
@@ -184,7 +185,7 @@ class Config:
         "off",
         "Authentication on the CQL and admin ports. 'password' requires a login; ouro user add creates the"
         " first user. 'optional' requires none and lets any client create roles, while you secure a running"
-        " cluster.",
+        " cluster. The admin port requires a login in any case with --postgres-password, or beyond loopback.",
         choices=("off", "optional", "password"),
     )
     tls_cert: str = _option(
@@ -269,7 +270,9 @@ class Config:
     )
     postgres_bin: str = _option("", "Directory with PostgreSQL 18's programs, if the node doesn't find them.")
     postgres_user: str = _option(
-        "", "Operating system user for PostgreSQL when the node runs as root; nobody by default."
+        "",
+        "Operating system user for PostgreSQL when the node runs as root. Required with --postgres-password; else"
+        " nobody.",
     )
     memory_mb: int = _option(
         0,
@@ -342,6 +345,12 @@ class Config:
         "info", "Lowest level that is logged.", choices=("debug", "info", "warning", "error")
     )
     log_format: str = _option("text", "Format of log lines.", choices=("text", "json"))
+    founder: str = _option(
+        "off",
+        "Whether this node may found a cluster without ouro init; ouro up and --cores set it.",
+        choices=("off", "on"),
+        hidden=True,
+    )
     delay_ms: int = _option(
         0,
         "Milliseconds that are added to a round trip between data centres; ouro up sets it.",

@@ -137,7 +137,7 @@ def test_cores_are_members_on_one_machine(served: Served) -> None:
 def test_cores_may_have_an_address_each(tmp_path: Path) -> None:
     """Drivers that read only ``system.peers`` know of no ports there, and take nodes at one address for one."""
     ports = free_ports(addresses=2)
-    served = Served(tmp_path, ports, "--core-addresses=127.0.0.1, 127.0.0.2").start()
+    served = Served(tmp_path, ports, "--founder=on", "--core-addresses=127.0.0.1, 127.0.0.2").start()
     try:
         port = ports[0]
         assert f" ready: 2 cores, CQL on 127.0.0.1:{port} to 127.0.0.2:{port}, " in served.ready
@@ -294,10 +294,19 @@ def test_what_cannot_be_started_is_said(tmp_path: Path) -> None:
     assert "--cores 2 takes as many ports" in line
     line = refused(ouro(*served.arguments, "--cores=2", "--join=127.0.0.1:1", cwd=tmp_path))
     assert "joining a cluster takes its secret" in line
-    line = refused(ouro(*served.arguments, "--cores=2", "--core-addresses=::1,::1", cwd=tmp_path))
+    line = refused(
+        ouro(*served.arguments, "--founder=on", "--cores=2", "--core-addresses=::1,::1", cwd=tmp_path)
+    )
     assert "--core-addresses: --cores 2 takes as many different addresses, not 1" in line
     line = refused(
-        ouro(*served.arguments, "--cores=2", "--core-addresses=::1,::2", "--advertise=::1", cwd=tmp_path)
+        ouro(
+            *served.arguments,
+            "--founder=on",
+            "--cores=2",
+            "--core-addresses=::1,::2",
+            "--advertise=::1",
+            cwd=tmp_path,
+        )
     )
     assert "leave --advertise out" in line
     line = refused(ouro(*served.arguments, "--cores=2", "--rejoin=on", cwd=tmp_path))

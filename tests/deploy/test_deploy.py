@@ -141,8 +141,11 @@ def test_container(start: Start, tmp_path: Path) -> None:
         )
 
     assert not is_healthy()
+    assert start(container_command(), variables | {"HOSTNAME": "127.0.0.1"}).wait(60) == 2
+    assert "ouro init" in (tmp_path / "log0").read_text()
+    assert start(["ouro", "init"], variables).wait(60) == 0
     node = start(names.around(container_command()), variables)
-    eventually(lambda: "waiting for a name" in (tmp_path / "log0").read_text(), "it misses its name")
+    eventually(lambda: "waiting for a name" in (tmp_path / "log2").read_text(), "it misses its name")
     names.write([("box", loopback_hosts(1)[0])])
     eventually(is_healthy, "it is healthy")
     stop(node)
@@ -165,6 +168,8 @@ def test_compose(start: Start, tmp_path: Path) -> None:
     names, (front, *hosts) = HostsFile(tmp_path), loopback_hosts(4)
     names.write(zip(services, hosts, strict=True))
     given = {"OURO_SECRET": SECRET, "OURO_POSTGRES_PASSWORD": "sesame"}
+    # The image's user isn't root.
+    given["OURO_POSTGRES_USER"] = "nobody"
     given |= {"OURO_TLS_CA": trust.ca, "OURO_TLS_CERT": str(tmp_path / "ouro-tls/ouro.pem")}
     nodes = {}
     for host, (name, service) in zip(hosts, services.items(), strict=True):
@@ -281,19 +286,9 @@ def test_the_balancer_finds_a_dead_client_as_soon_as_postgres_would() -> None:
     assert times == {"idle": DEFAULTS["tcp_keepalives_idle"], "intvl": DEFAULTS["tcp_keepalives_interval"]}
 
 
-def test_status_warns_where_only_postgres_has_a_login(start: Start, tmp_path: Path) -> None:
-    (host,) = loopback_hosts(1)
-    variables = {"OURO_POSTGRES": "5432", "OURO_POSTGRES_PASSWORD": "sesame"}
-    variables["OURO_POSTGRES_BIN"] = str(conda.programs("postgresql"))
-    for auth in ("off", "password"):
-        node = start(serve(tmp_path, 0, host), variables | {"OURO_AUTH": auth})
-        warnings = eventually(lambda: ask(host), "it answers", 180)["warnings"]
-        assert ("only PostgreSQL requires a login" in str(warnings)) == (auth == "off")
-        stop(node)
-
-
 def serve(folder: Path, number: int, host: str, join: str = "") -> list[str]:
     options = {"data": folder / f"d{number}", "host-id": f"m{number}", "listen": host, "join": join}
+    options["founder"] = "on"
     return ["ouro", "serve", "--secret=of these", *(f"--{name}={value}" for name, value in options.items())]
 
 
@@ -352,6 +347,7 @@ def test_systemd_unit(start: Start, tmp_path: Path) -> None:
     variables = dict(re.findall(r"^Environment=(\w+)=(.*)", text.replace("%S", str(tmp_path)), re.MULTILINE))
     data = variables["OURO_DATA"]
     (tmp_path / settings["StateDirectory"]).mkdir()
+    said(ouro("init", "--data", data, cwd=tmp_path))
     node = start(command, variables)
     eventually(lambda: ask(host), "it is ready")
     assert ask(host)["data"] == data

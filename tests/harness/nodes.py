@@ -13,6 +13,7 @@ import random
 import re
 import socket
 import sys
+import time
 import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
@@ -25,6 +26,7 @@ from tests.harness import fork
 from tests.harness.guard import GUARD
 from tests.harness.ports import of_worker
 
+from ourodb.base.secret import proof, secret_of
 from ourodb.client.local.process import start_detached
 from ourodb.testing.process import ServerProcess
 
@@ -121,6 +123,7 @@ class NodeProcess(ServerProcess):
             str(self.port),
             "--admin-port",
             str(self.admin_port),
+            "--founder=on",
             *self.options,
         ]
 
@@ -175,12 +178,22 @@ class NodeProcess(ServerProcess):
         found = re.findall(r"^(\w+) (\S+)$", self._ask("metrics", None).decode(), re.MULTILINE)
         return {name.removesuffix("_total"): float(value) for name, value in found}
 
+    def _secret(self):
+        options = [word for option in self.options for word in option.split("=", 1)]
+        return secret_of(
+            options[options.index("--secret") + 1] if "--secret" in options else f"@{self.data}/secret"
+        )
+
     def _ask(self, path: str, body: Mapping[str, Any] | None) -> bytes:
         request = urllib.request.Request(
             f"http://{self.host}:{self.admin_port}/{path}",
             None if body is None else json.dumps(body).encode(),
             {"Content-Type": "application/json"},
         )
+        if not self.host.startswith("127."):
+            request.add_header(
+                "Authorization", f"Bearer {proof(self._secret(), self.admin_port, time.time())}"
+            )
         with urllib.request.urlopen(request, timeout=ADMIN_SECONDS_MAX) as reply:
             return bytes(reply.read())
 

@@ -280,6 +280,10 @@ class Ring:
         assert reply.error is None, reply
         return reply
 
+    def trust_clients(self) -> None:
+        """Let clients alter PostgreSQL's keyspace without a login, as on loopback. Simulated nodes listen elsewhere."""
+        self.node(0).processor._is_guarded = lambda: False
+
     def set_up(self, *statements: str, factor: int = 3, per_data_center: int = 0) -> None:
         """A keyspace ``ks`` and whatever else is said.
 

@@ -129,6 +129,7 @@ NODE_4_JOINS = ("ouro up --nodes 4", Shows("ouro operations", [r"join +4 [^\n]* 
 NODE_3_OF_4_DIES = (*NODE_4_JOINS, "ouro down --node 3 --kill", up(3, 4))
 MACHINE_3_LOSES_ITS_DISK = (
     "rm -rf d1 d2 d3",
+    "ouro init --data d1",
     "ouro serve --data d1 --listen 10.0.0.1",
     "cp d1/secret secret",
     "ouro serve --data d2 --listen 10.0.0.2 --secret @secret --join 10.0.0.1",
@@ -139,6 +140,7 @@ MACHINE_3_LOSES_ITS_DISK = (
     up(2, 3, "10.0.0.1"),
 )
 A_NODE_STANDS_IN_FOR_CASSANDRA = (
+    "ouro init --data cassandra",
     "ouro serve --data cassandra --listen 10.0.0.9",
     cql(
         "CREATE KEYSPACE store WITH replication = {'class': 'NetworkTopologyStrategy', 'datacenter1': 1};"
@@ -467,7 +469,8 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "bin/ouro status": AS_ROOT,
         "docker build": DOCKER,
         "docker network create": DOCKER,
-        "docker run": DOCKER,
+        "docker run --rm -v ouro": DOCKER,
+        "docker run -d": DOCKER,
         "OURO_SECRET=": DOCKER,
         "ourodb secret": AS_ROOT,
         "bin/ouro user add": AS_ROOT,

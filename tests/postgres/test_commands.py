@@ -21,6 +21,7 @@ from ourodb.base.trust import Trust
 from ourodb.client.credentials import CA
 from ourodb.client.local.authority import NODE, make_authority
 from ourodb.config import Config
+from ourodb.postgres.account import find_account
 from ourodb.postgres.installation import Installation
 from ourodb.testing.places import free_network, free_postgres_port
 from ourodb.testing.process import RingError, start_node, until
@@ -72,7 +73,13 @@ def test_up_prints_a_url_that_psql_takes(tmp_path: Path, postgres_programs: Path
 def test_the_cores_of_a_machine_have_one_server(tmp_path: Path, postgres_programs: Path) -> None:
     address, (cql, peer, admin) = free_network(1)
     port, log = free_postgres_port([address]), tmp_path / "log"
-    places = [f"--listen={address}", f"--cql-port={cql}", f"--peer-port={peer}", f"--admin-port={admin}"]
+    places = [
+        "--founder=on",
+        f"--listen={address}",
+        f"--cql-port={cql}",
+        f"--peer-port={peer}",
+        f"--admin-port={admin}",
+    ]
     environment = os.environ | {"OURO_POSTGRES": str(port)}
     process = start_node(["serve", "--cores=2", f"--data={tmp_path}/data", *places], log, environment)
     try:
@@ -95,17 +102,14 @@ def test_postgresql_judges_the_settings_before_the_node_starts(tmp_path: Path) -
     assert not data.exists()
 
 
-def test_a_node_that_shares_its_user_warns_and_closes_its_folder(tmp_path: Path) -> None:
+def test_a_node_that_shares_its_user_warns(tmp_path: Path) -> None:
     def shared(**options: str) -> Installation:
         installation = Installation(Config(postgres=free_port(), data=str(tmp_path), **options), None)
         installation.account = installation.account._replace(uid=os.geteuid())
         return installation
 
     assert "every user of this machine can run programs" in shared().warning()
-    assert not shared(postgres_password="p").warning()
-    tmp_path.chmod(0o755)
-    shared().close_data_folder()
-    assert tmp_path.stat().st_mode & 0o777 == 0o750
+    assert not shared(postgres_password="p", postgres_user=find_account("").name).warning()
 
 
 @pytest.mark.gate

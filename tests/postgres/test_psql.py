@@ -20,6 +20,7 @@ from tests.manual.terminal import Terminal
 
 from ourodb.cli.demo.sql_shop import TOUR
 from ourodb.cli.psql import _file_in_memory
+from ourodb.postgres.account import options_of_trial
 
 Run = Callable[..., str]
 
@@ -63,7 +64,8 @@ def test_the_tour_answers_after_the_kill(run: Run) -> None:
 
 def test_one_command_leads_from_a_ring_to_psql(run: Run) -> None:
     password = shlex.quote(r"open: \sesame")
-    run(f"ouro up --nodes 1 --tls -- --tls-clients certificate --postgres-password {password}")
+    user = " ".join(options_of_trial())
+    run(f"ouro up --nodes 1 --tls -- --tls-clients certificate --postgres-password {password} {user}")
     assert "--yes restarts" in run("ouro psql", 2)
     assert "no_such" in run("ouro up --postgres -- --postgres-settings no_such=1", 1)
     who = "-Atc 'SELECT system_user, current_database(), ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()'"
@@ -75,6 +77,8 @@ def test_one_command_leads_from_a_ring_to_psql(run: Run) -> None:
     # As on another machine, whose own psql is too old.
     run("mkdir far; cd far; printf '#!/bin/sh\\necho \"psql (PostgreSQL) 15.8\"' >psql; chmod +x psql")
     far = "PATH=$PWD:$PATH ouro psql --admin 127.0.0.1 --tls-ca ../ouro-ring/ca.pem --tls-cert ../ouro-ring/node.pem"
+    assert "asks who you are" in run(f"{far} -w {who}", 2)
+    far = f"OURO_SECRET=@../ouro-ring/secret {far}"
     assert "no password supplied" in run(f"{far} -w {who}", 2)
     assert run(f"{far} --password hers -U ann template1 {who}") == "scram-sha-256:ann|template1|t\n"
 

@@ -25,6 +25,7 @@ from tests.postgres.rings import postgres_ring
 from ourodb.client.local.authority import NODE
 from ourodb.config import Config
 from ourodb.errors import ConfigurationProblem
+from ourodb.postgres.account import options_of_trial
 from ourodb.postgres.installation import Installation
 from ourodb.postgres.password import set_password
 from ourodb.postgres.stored_settings import SETTINGS_PREFIX
@@ -213,22 +214,31 @@ def test_system_user_names_the_exchange_unless_the_operator_chose_md5(secured):
     until(lambda: login(secured, "bob") == "scram-sha-256:bob")
 
 
-def test_a_server_leaves_out_what_fails_on_its_machine(secured):
-    stored = {
-        "max_connections": "3",
-        "superuser_reserved_connections": "0",
-        "session_preload_libraries": "missing",
-        "ourodb.hba": "host all postgres \\\n all md5\nhost all ann all trust\n"
-        "host all bob all guess\nhost all all all md5",
-    }
+@pytest.mark.parametrize(
+    ("name", "failing", "override"),
+    [
+        ("shared_preload_libraries", "missing", "shared_preload_libraries=pg_stat_statements"),
+        ("ourodb.hba", "host all bob all guess\nhost all all all md5", "ourodb.hba='host all all all md5'"),
+    ],
+)
+def test_a_server_does_not_start_without_a_stored_setting(postgres_programs, name, failing, override):
+    with postgres_ring(login=True) as secured:
+        check_start_needs_override(secured, name, failing, override)
+
+
+def check_start_needs_override(secured, name, failing, override):
+    node = secured.nodes[0]
     with open_store(secured) as store:
-        store.commit({SETTINGS_PREFIX + name.encode(): f"={text}".encode() for name, text in stored.items()})
-    next_server(secured)
-    assert secured.psql("SHOW max_connections") == "3"
-    assert "rejects connection" in login(secured, "bob")
-    assert "--postgres-password" in login(secured, "ann")
-    assert "ourodb.hba, session_preload_libraries: " in attention(secured.nodes[0])
-    alter(secured, "RESET ALL", "RESET ourodb.hba")
+        store.commit({SETTINGS_PREFIX + name.encode(): f"={failing}".encode()})
+    os.kill(node.postgres_pid, signal.SIGQUIT)
+    until(
+        lambda: "override it here with --postgres-settings" in str(node.status()),
+        node.last_words,
+        pause_s=0.2,
+    )
+    assert node.postgres_pid is None
+    restart(node, f"--postgres-settings={override}")
+    alter(secured, f"RESET {name}")
     with open_store(secured) as store:
         assert not list(store.scan(SETTINGS_PREFIX, SETTINGS_PREFIX + b"\xff"))
 
@@ -290,7 +300,7 @@ def test_a_replaced_password_returns_only_when_all_nodes_have_it():
     def serve_on(node, password: str = "") -> None:
         if password:
             assert node.stop() == 0
-            node.extra_options = (f"--postgres-password={password}",)
+            node.extra_options = (f"--postgres-password={password}", *options_of_trial())
             node.start()
         else:
             answer(ouro_here("handover", str(node.number + 1), *home(ring), "--json"))

@@ -29,6 +29,7 @@ import msgspec
 from ourodb.backup.stores import DATA_FILES, ReadOnlyStore, files_in
 from ourodb.backup.targets.checksums import chunks_of
 from ourodb.base import limits
+from ourodb.base.private_folder import make_private
 from ourodb.cql.schema.model import Schema
 from ourodb.cql.schema.snapshot import decode_schema
 from ourodb.errors import InvalidRequest, StoreDamaged, StoreError
@@ -233,7 +234,7 @@ def restore(snapshot: Path, data: Path, progress: Progress = lambda what, count:
 def _copy(store: Path, data: Path, progress: Progress) -> None:
     names = sorted((path.name for path in store.iterdir()), key=lambda name: (name == LAST_FILE, name))
     new = [folder for folder in (data, *data.parents) if not folder.exists()]
-    data.mkdir(parents=True, exist_ok=True)
+    make_private(data)
     try:
         (data / RESTORED).touch()
         sync([data / RESTORED])

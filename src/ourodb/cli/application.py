@@ -31,6 +31,7 @@ from ourodb.cli.follow import follow
 from ourodb.cli.gossip import gossip
 from ourodb.cli.handover import handover
 from ourodb.cli.importing import import_
+from ourodb.cli.init import init
 from ourodb.cli.jobs import JOBS
 from ourodb.cli.metadata import metadata, recover
 from ourodb.cli.ok_to_stop import ok_to_stop
@@ -285,6 +286,7 @@ application.command()(install_postgres)
 application.command()(servers)
 application.command()(storage)
 application.command()(handover)
+application.command()(init)
 application.command()(ok_to_stop)
 
 
@@ -412,7 +414,7 @@ view_commands.command()(verify)
 application.add_typer(view_commands, name="views")
 
 user_commands = typer.Typer(
-    help="Manage the users of nodes that run with --auth password.", no_args_is_help=True
+    help="Manage the users who may log in to the admin port and to CQL.", no_args_is_help=True
 )
 user_commands.command()(add)
 application.add_typer(user_commands, name="user")

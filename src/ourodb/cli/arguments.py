@@ -33,7 +33,7 @@ CQLSH: Final = {"-u": "--user", "--username": "--user", "-p": "--password", "-U"
 """Options of cqlsh and psql that ``ouro shell`` takes, too."""
 
 GROUPS: Final = {
-    "Start and stop": "demo up down serve logs start stop ok-to-stop install-postgres",
+    "Start and stop": "demo up down init serve logs start stop ok-to-stop install-postgres",
     "Work with data": "shell psql import export follow bench",
     "Inspect a cluster": "status tables ring ranges operations gossip metadata",
     "Change a cluster": (

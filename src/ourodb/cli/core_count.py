@@ -45,16 +45,8 @@ def count_for(folder: Path, memory_mb: int = 0) -> int:
     if layout.is_there(folder):
         plan = layout.load(folder)
         return len(plan.nodes) if plan.is_of_cores else 1
-    if not _is_new(folder):
+    if not layout.is_new(folder):
         return 1
     # A core's memory includes the page cache's half, which --memory-mb doesn't.
     room_bytes = 2 * memory_mb * limits.MIB or memory_bytes()
     return max(min(usable_cores(), room_bytes // limits.CORE_MEMORY_BYTES, limits.CORES_CHOSEN_MAX), 1)
-
-
-def _is_new(folder: Path) -> bool:
-    """Whether the folder is missing or empty. A damaged store may lack any one file, and must be reported."""
-    try:
-        return all(path.name == "lost+found" for path in folder.iterdir())
-    except OSError as error:
-        return isinstance(error, FileNotFoundError)

@@ -14,7 +14,7 @@ from typing import Any, Final
 from ourodb.client.local.ring import how_to_start, ring_around
 from ourodb.config import OPTIONS
 
-NOT_REPEATED: Final = ("data", "replace", "take_back", "force", "host_id", "num_tokens")
+NOT_REPEATED: Final = ("data", "replace", "take_back", "force", "founder", "host_id", "num_tokens")
 """Options about the former folder, or about joining."""
 
 

@@ -21,6 +21,7 @@ from ourodb.errors import ConfigurationProblem
 OWN_OPTIONS: Final = (
     "data", "listen", "advertise", "cql_port", "peer_port", "admin_port", "dc", "rack", "host_id", "secret", "join",
     "bootstrap", "replace", "rejoin", "take_back", "force", "cores", "core_addresses", "new_cores", "delay_ms",
+    "founder",
 )  # fmt: skip
 """Options of ``ouro serve`` that ``up`` sets for each node itself."""
 TLS_FILES: Final = ("tls_cert", "tls_key", "tls_ca")

@@ -10,12 +10,13 @@ from __future__ import annotations
 import argparse
 import gc
 import os
+import shlex
 import sys
 from argparse import SUPPRESS
 from collections.abc import Sequence
 from contextlib import redirect_stderr, redirect_stdout
 from importlib import import_module
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from ourodb.base.children import RUN_MODULE
 from ourodb.cli import rejoin
@@ -85,7 +86,7 @@ def serve(arguments: Sequence[str]) -> int:
         return CANT_START
     file = parsed.pop("config")
     try:
-        config = load(parsed, os.environ, file, counted)
+        config = load(parsed, os.environ, file, _configured)
         # A program reads logs in JSON, a line at a time, even from a container's terminal.
         errors = folding(sys.stderr) if config.log_format == "text" else sys.stderr
         with redirect_stdout(folding(sys.stdout)), redirect_stderr(errors):
@@ -110,6 +111,22 @@ def serve(arguments: Sequence[str]) -> int:
     except (ConfigurationProblem, LayoutError, StoreError) as problem:
         say(f"ouro serve: {problem}", sys.stderr)
         return WAS_REMOVED if isinstance(problem, NodeRemoved) else CANT_START
+
+
+def _configured(**options: Any) -> Config:
+    """Return the configuration with these options, unless it would found a cluster that nobody has asked for."""
+    config = counted(**options)
+    folder = config.data_path
+    would_found = not config.join and not holds_store(folder) and not is_there(folder)
+    is_trial = not options.keys() & {"listen", "advertise", "core_addresses"}
+    may_found = is_trial or config.founder == "on" or (folder / layout.FOUNDER).exists()
+    # Other files may be those of a damaged store, which the node reports when it opens that.
+    if would_found and not may_found and not any(folder.glob("**/MANIFEST-*")):
+        raise ConfigurationProblem(
+            f"{folder} has no data, and this node has no --join. If it had data, mount its disk, or let it join its"
+            f" cluster again with --join. For a new cluster, first run: ouro init --data {shlex.quote(str(folder))}"
+        )
+    return config
 
 
 def _run(config: Config, arguments: Sequence[str]) -> int:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from ipaddress import ip_address
 from typing import Any
 
 import structlog
@@ -22,7 +23,17 @@ from ourodb.base.ports import MICROS, URGENT, NodeId
 from ourodb.base.time_slices import Slicer
 from ourodb.cluster.gossip.gossip import Gossip, exchange_space
 from ourodb.cluster.gossip.gossip import Output as GossipOutput
-from ourodb.cluster.gossip.state import ASKS, COPYING, DRAINED, HANDS_OVER, HINTS, RESTORED
+from ourodb.cluster.gossip.state import (
+    ASKS,
+    COPYING,
+    DRAINED,
+    HANDS_OVER,
+    HINTS,
+    NO_PASSWORD,
+    POSTGRES_OPTIONS,
+    POSTGRES_RULES,
+    RESTORED,
+)
 from ourodb.cluster.identity import renew_counter_incarnation
 from ourodb.cluster.metadata.commands import NodeCopied
 from ourodb.cluster.metadata.peers import Reports
@@ -300,6 +311,7 @@ class Member:
             Journal(clock, config.audit, config.slow_ms, self.runtime.audit),
             Tallies(clock.monotonic_ns, config.tables_measured),
             config.prepared_mb << 20,
+            self.is_guarded,
         )
         if len(self.view.members) > 1:
             self.processor.pause_detector.begin()
@@ -637,6 +649,20 @@ class Member:
         """Return why a joining node's security settings are too weak; empty if they suffice."""
         lacked = lacking(asks, [demands(self.config), *self.others_ask().values()])
         return refusal(lacked) if lacked else ""
+
+    def is_guarded(self) -> bool:
+        """Whether only a caller who has logged in may operate the cluster, whatever ``--auth`` says.
+
+        Else the admin port and CQL would be a way around PostgreSQL's password, or its rules for logins. One node
+        without that option would open all others, so theirs counts too.
+        """
+        fingerprints = (one.text(POSTGRES_OPTIONS).partition(" ")[0] for one in self.gossip.states.values())
+        return (
+            bool(self.config.postgres_password)
+            or not ip_address(self.config.listen).is_loopback
+            or any(fingerprint not in ("", NO_PASSWORD) for fingerprint in fingerprints)
+            or any(one.number(POSTGRES_RULES) for one in self.gossip.states.values())
+        )
 
     def others_ask(self) -> dict[NodeId, str]:
         """Return the security settings of the other live members; empty where this node hasn't heard them."""

@@ -69,13 +69,14 @@ class Account(NamedTuple):
             os.chown(path, self.uid, self.gid)
 
 
-def find_account(name: str) -> Account:
+def find_account(name: str, *, has_password: bool = False) -> Account:
     """Return the account for ``--postgres-user``, which may be empty.
 
     Raises:
-        ConfigurationProblem: there is no such user, it is root, or this process can't become it.
+        ConfigurationProblem: there is no such user, it is root, this process can't become it, or none is named
+            although the default would give the password away.
     """
-    own = os.geteuid()
+    own, is_named = os.geteuid(), bool(name)
     name = name or ("" if own else DEFAULT_USER)
     try:
         entry = pwd.getpwnam(name) if name else pwd.getpwuid(own)
@@ -93,7 +94,17 @@ def find_account(name: str) -> Account:
         )
     if own or not _is_mapped(entry.pw_uid):
         return Account(entry.pw_name, own, os.getegid())
+    if has_password and not is_named:
+        raise ConfigurationProblem(
+            f"PostgreSQL would run as {DEFAULT_USER}, and any service of that user could read its rows and passwords."
+            " Create a user for it (useradd --system ourodb), and name that: --postgres-user ourodb"
+        )
     return Account(entry.pw_name, entry.pw_uid, entry.pw_gid)
+
+
+def options_of_trial() -> list[str]:
+    """The options by which root runs a throwaway cluster with a password, without creating a user for it."""
+    return [] if os.geteuid() else [f"--postgres-user={DEFAULT_USER}"]
 
 
 def _is_mapped(uid: int) -> bool:

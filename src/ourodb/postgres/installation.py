@@ -5,15 +5,13 @@ from __future__ import annotations
 import hashlib
 import ipaddress
 import os
-import stat
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final, Protocol
 
 from ourodb import __version__
 from ourodb.client.credentials import read_password
-from ourodb.client.local.ring import ring_around
-from ourodb.config import CORES_VARIABLE, Config, expanded
+from ourodb.config import Config, expanded
 from ourodb.errors import ConfigurationProblem
 from ourodb.postgres import folder as data_folder
 from ourodb.postgres.account import find_account
@@ -67,7 +65,7 @@ class Installation:
         self._login_rules = login_rules(config)
         self._password = _password(config.postgres_password)
         self._chosen = chosen_settings(config.postgres_settings, self._fixed_settings(RunFolder(Path()), 0))
-        self.account = find_account(config.postgres_user)
+        self.account = find_account(config.postgres_user, has_password=bool(self._password))
         self.programs = find_programs(config.postgres_bin)
         self.version_warning = version_warning(self.programs)
         self._environment = {name: os.environ[name] for name in INHERITED if name in os.environ}
@@ -158,15 +156,6 @@ class Installation:
     def password_fingerprint(self, salt: bytes) -> str:
         return fingerprint(self._password, salt)
 
-    def close_data_folder(self) -> None:
-        """Keep other users, such as the server's, away from the store's files, also from those of the other cores."""
-        data = self.config.data_path
-        if CORES_VARIABLE in os.environ:
-            data = ring_around(data) or data
-        # A container's volume may belong to another user.
-        if not self.account.is_shared or data.stat().st_uid == os.geteuid():
-            data.chmod(stat.S_IMODE(data.stat().st_mode) & ~stat.S_IRWXO)
-
     def new_folder(self) -> RunFolder:
         owner = hashlib.sha256(bytes(self.config.data_path.resolve())).hexdigest()[:8]
         return RunFolder.create(owner, self.account)
@@ -194,6 +183,7 @@ class Installation:
             self._password,
             is_password_agreed,
             start,
+            tuple(self._chosen),
         )
 
     def write_certificates(self, folder: RunFolder, pems: Pems) -> None:

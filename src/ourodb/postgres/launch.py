@@ -34,6 +34,8 @@ class Launch(msgspec.Struct, frozen=True):
     password: str
     is_password_agreed: bool = False
     start: Start = Start()
+    chosen: tuple[str, ...] = ()
+    """The names in ``--postgres-settings``."""
 
 
 def become_postmaster(launch: Launch) -> NoReturn:
@@ -59,6 +61,6 @@ def become_postmaster(launch: Launch) -> NoReturn:
                 store, alone, database, launch.password, is_agreed=launch.is_password_agreed
             )
         # They come last, so that none can disturb the runs above.
-        more, left_out = apply_stored(store, folder, database, launch.settings[PRELOADED])
-    folder.warning.write_bytes(os.fsencode("; ".join(filter(None, (warning, left_out)))))
+        more = apply_stored(store, folder, database, launch.settings[PRELOADED], launch.chosen)
+    folder.warning.write_bytes(os.fsencode(warning))
     os.execv(program, [program, *arguments, *as_arguments(more)])

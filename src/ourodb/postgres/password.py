@@ -13,6 +13,7 @@ import subprocess
 from typing import Final
 
 from ourodb.client.key_client import KeyClient
+from ourodb.cluster.gossip.state import NO_PASSWORD
 from ourodb.errors import ConfigurationProblem
 from ourodb.postgres.folder import SPACE
 from ourodb.postgres.settings import as_arguments
@@ -47,7 +48,7 @@ def _hash(password: str, salt: bytes) -> bytes:
 
 def fingerprint(password: str, salt: bytes) -> str:
     """Return a short hash by which nodes compare their passwords."""
-    return _hash(password, salt)[:FINGERPRINT_BYTES].hex() if password else "none"
+    return _hash(password, salt)[:FINGERPRINT_BYTES].hex() if password else NO_PASSWORD
 
 
 def warning_on_standby(store: KeyClient, password: str) -> str:

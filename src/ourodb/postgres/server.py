@@ -36,7 +36,7 @@ class Server:
         pid: the postmaster's process id, once it has served.
         is_stopping: a handover has begun.
         is_ended: the node has told it to end.
-        warning: what its start has left out; may be empty.
+        warning: what its start has to say of the superuser's password; may be empty.
     """
 
     def __init__(

@@ -23,6 +23,7 @@ from ourodb.backup.log.claim_check import fence_if_claimed
 from ourodb.backup.log.supervisor import Gateway
 from ourodb.base import limits
 from ourodb.base.addresses import POSTGRES_URL_LINE, format_address
+from ourodb.cluster.gossip.state import POSTGRES_RULES
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
@@ -100,7 +101,6 @@ class Supervisor:
 
     def start(self) -> asyncio.Task[None]:
         """Return the task that runs until ``stop``."""
-        self._installation.close_data_folder()
         installation = self._installation
         warnings = installation.warning(), installation.warning_of_settings(), installation.version_warning
         for warning in filter(None, warnings):
@@ -170,6 +170,7 @@ class Supervisor:
             if server.warning:
                 log.warning(server.warning)
             self._announce(SERVING)
+            self._announce_rules()
             self._print_url()
 
     def _announce(self, state: str) -> None:
@@ -280,8 +281,14 @@ class Supervisor:
         if self._state in (STARTING, SERVING) and self._is_leaving():
             self._hand_over("its node leaves the cluster")
         self._announce_crashes()
+        self._announce_rules()
         self._safe_point.tick(has_server=self._server is not None)
         self._print_url()
+
+    def _announce_rules(self) -> None:
+        if self._state == SERVING:
+            self._activity.refresh()
+            self._node.gossip.update(**{POSTGRES_RULES: self._activity.checks_logins})
 
     def _print_url(self) -> None:
         """Print the URL once a server takes logins, and again when its hosts change."""

@@ -130,7 +130,7 @@ def exposure_warnings(config: Config, tls: Tls | None) -> list[str]:
         return []
     found = []
     if config.auth != "password":
-        found.append("any client that reaches this node can read and change everything (--auth password)")
+        found.append("any client that reaches this node can read and change all CQL tables (--auth password)")
     if tls is None or not tls.is_required:
         found.append("traffic of clients and nodes isn't encrypted (--tls-cert)")
     return found
@@ -142,13 +142,6 @@ def login_warnings(config: Config, node: Member) -> list[str]:
     if lacked:
         return [f"while the ring is being changed: {refusal(lacked)}"]
     has_users = any(role.can_login for role in node.view.access.roles.values())
-    if has_users and config.auth == "off":
+    if has_users and config.auth == "off" and not node.is_guarded():
         return ["there are users, but this node requires no login (--auth password)"]
-    if config.postgres_password and config.auth != "password":
-        return [
-            (
-                "only PostgreSQL requires a login: through the CQL and admin ports anyone can change how its"
-                " data is replicated, or stop its servers (--auth password)"
-            )
-        ]
     return []

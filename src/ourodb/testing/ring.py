@@ -27,6 +27,7 @@ from ourodb.client.local.authority import NODE, make_authority
 from ourodb.client.local.layout import NodePlan
 from ourodb.client.local.process import clean_environment, staying_small
 from ourodb.config import NO_SINGLE_SERVER
+from ourodb.postgres.account import options_of_trial
 from ourodb.testing.places import free_network, free_postgres_port, new_folder
 from ourodb.testing.process import POLL_S, ServerProcess, start_node, until
 from ourodb.testing.process import TIMEOUT_S as TIMEOUT_S
@@ -186,7 +187,7 @@ class Ring:
         if postgres:
             more = [
                 f"--postgres={self.postgres_port}",
-                *([f"--postgres-password={USER[1]}"] if login else []),
+                *([f"--postgres-password={USER[1]}", *options_of_trial()] if login else []),
             ]
             self.plan = replace(self.plan, options=(*more, *self.plan.options))
         self._postgres_programs = Path()

@@ -85,6 +85,7 @@ def test_the_schema_of_a_snapshot_leaves_it_out(ring):
 
 
 def test_an_operator_sets_its_history_and_its_copies(ring):
+    ring.trust_clients()
     ring.done(0, f"ALTER KEYSPACE {NAME} WITH {ONE_COPY} AND history_seconds = 7200")
     ring.soon(0, ring.node(0).seat.resign)
     ring.run_for(1)
@@ -105,6 +106,7 @@ def test_an_operator_sets_its_history_and_its_copies(ring):
     ],
 )
 def test_options_that_would_break_it_are_refused(ring, options, refusal):
+    ring.trust_clients()
     assert refusal in str(ring.reply(ring.ask(0, f"ALTER KEYSPACE {NAME} WITH {options}")).error)
 
 
@@ -118,6 +120,7 @@ def test_its_rows_and_its_seat_outlast_the_other_options():
         ("durable_writes = false AND timestamps = 'batch_order' AND history_seconds = 60", 3),
     ]:
         client.commit({key(1): options.encode()})
+        ring.trust_clients()
         ring.done(0, f"ALTER KEYSPACE {NAME} WITH {options}")
         ring.run_for(10)
         assert (len(ring.range_of(key(1)).nodes), client.get(key(1))) == (copies, [options.encode()])

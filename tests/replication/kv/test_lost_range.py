@@ -47,6 +47,7 @@ def frail() -> Seated:
     """Machine 2 has the only copy of FAR's space, which lies between two ranges of machine 0."""
     ring = Seated(splits=[space(2), space(3)])
     replication = "{'class': 'SimpleStrategy', 'replication_factor': 1}"
+    ring.trust_clients()
     ring.done(0, f'ALTER KEYSPACE "{POSTGRES_KEYSPACE}" WITH replication = {replication}')
     ring.until(lambda: all(len(ring.range_of(each).holders) == 1 for each in (A, FAR, BEHIND)))
     for each, index in ((A, 0), (FAR, 2), (BEHIND, 0)):

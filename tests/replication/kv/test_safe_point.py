@@ -61,6 +61,7 @@ def test_the_history_is_held_and_then_deleted(end: str) -> None:
     moment = held_snapshot(ring)
     held = periods(ring)
     expire(ring, limits.SNAPSHOT_HOLD_S_MAX)
+    ring.trust_clients()
     ring.done(0, f'ALTER KEYSPACE "{POSTGRES_KEYSPACE}" WITH history_seconds = 3700')
     assert rows_at(ring, moment) == ROWS
     if end == "release":

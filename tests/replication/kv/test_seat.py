@@ -129,6 +129,7 @@ def test_the_copies_follow_a_cluster_that_grows():
 def test_a_longer_history_brings_no_moment_back():
     ring = Candidates(1)
     node = ring.node(ring.holder())
+    ring.trust_clients()
     ring.done(0, f'ALTER KEYSPACE "{POSTGRES_KEYSPACE}" WITH history_seconds = 7200')
     spaces, now_us = node.seat.gateway.cleaner.spaces, node.ports.clock.wall_us()
     spaces.check_moment(b"any key", now_us - 3_590_000_000)

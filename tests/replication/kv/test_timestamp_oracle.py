@@ -178,6 +178,7 @@ def test_a_deposed_oracle_gives_no_time(far: Seated, voter: int) -> None:
 def test_one_voter_of_five_confirms_no_oracle() -> None:
     ring = Seated(5)
     replication = "{'class': 'SimpleStrategy', 'replication_factor': 5}"
+    ring.trust_clients()
     ring.done(0, f'ALTER KEYSPACE "{ring.range_of(A).keyspace}" WITH replication = {replication}')
     ring.until(lambda: len(ring.range_of(A).nodes) == 5)
     ring.lead(A, 1)

@@ -18,6 +18,7 @@ from ourodb.client.local.layout import LayoutError, NodePlan, RingPlan, spread
 from ourodb.client.local.process import who_listens
 from ourodb.client.local.ring import LocalRing
 from ourodb.config import DEFAULT_POSTGRES_PORT
+from ourodb.postgres.account import options_of_trial
 
 OPTIONS: Final = ("--gossip-ms=200", "--memtable-mb=8", "--cache-mb=8")
 """Small nodes that notice a death within seconds."""
@@ -44,6 +45,7 @@ def free_layout(*, postgres: bool = False) -> Iterator[RingPlan]:
             needed.append(DEFAULT_POSTGRES_PORT + offset)
             # Without a password, every user of the machine could run programs as this one.
             options += [f"--postgres={needed[-1]}", f"--postgres-password={secrets.token_hex(8)}"]
+            options += options_of_trial()
         plan = spread(3, ports=ports, options=options)
         with socket.socket(socket.AF_UNIX) as claim:
             try:

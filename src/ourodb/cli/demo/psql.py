@@ -17,6 +17,7 @@ from typing import Final
 
 from ourodb.base.addresses import format_address, postgres_url
 from ourodb.base.children import child_command
+from ourodb.cli.admin import client_of
 from ourodb.cli.demo.cluster import add_under_load, kill_under_load, serving_cluster, start_all
 from ourodb.cli.demo.load import Load
 from ourodb.cli.demo.nodes import NODES_MAX
@@ -37,7 +38,7 @@ Three nodes are up, after {seconds:.1f} s. They and their data vanish when you l
 Each runs PostgreSQL, and reads and writes the same products, orders and accounts.
 """
 WELCOME: Final = """\
-  In a browser      http://{admin}/
+  In a browser      http://{admin}/ as postgres, with the password {password}
   Another terminal  ouro psql{data}
   For drivers       {url}
 
@@ -70,7 +71,13 @@ def prompt(ring: LocalRing) -> int:
     config = config_of(ring.plan.options)
     hosts = [format_address(node.address, config.postgres) for node in ring.nodes]
     url = postgres_url(hosts, login=f"postgres:{config.postgres_password}", load_balance_hosts="random")
-    print(WELCOME.format(admin=ring.nodes[-1].admin, data=data_option(ring.folder), url=url), flush=True)
+    # PostgreSQL's password closes the admin port too, so the browser needs a user of the cluster.
+    login = {"name": "postgres", "password": config.postgres_password}
+    client_of(None, str(ring.folder)).change("/user", login)
+    print(
+        WELCOME.format(admin=ring.nodes[-1].admin, data=data_option(ring.folder), url=url, **login),
+        flush=True,
+    )
     variables = {
         "PSQLRC": f"{ring.folder}/start.sql",
         "PSQL_HISTORY": os.devnull,

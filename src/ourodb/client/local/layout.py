@@ -36,7 +36,11 @@ import msgspec
 from ourodb.base import secret
 from ourodb.base.addresses import format_address
 from ourodb.base.children import RUN_MODULE
+from ourodb.base.private_folder import make_private
+from ourodb.errors import StoreError
 
+FOUNDER: Final = "founder"
+"""The file by which ``ouro init`` lets a data folder found a cluster."""
 PLAN: Final = "ring.json"
 SECRET: Final = "secret"
 
@@ -170,6 +174,7 @@ class RingPlan:
 
     def arguments(self, folder: Path, node: NodePlan) -> list[str]:
         """A node's own options for ``ouro serve``."""
+        seeds = self._seeds(node)
         own = {
             "--data": folder / node.name,
             "--listen": node.address,
@@ -180,7 +185,8 @@ class RingPlan:
             "--secret": f"@{folder / SECRET}",
             **({"--take-back": "on"} if self.is_formed else {}),
             **({"--delay-ms": self.delay_ms} if self.delay_ms else {}),
-            "--join": ",".join(other.seed for other in self._seeds(node)),
+            **({} if seeds else {"--founder": "on"}),
+            "--join": ",".join(other.seed for other in seeds),
         }
         return [f"{option}={value}" for option, value in own.items()]
 
@@ -246,6 +252,14 @@ def holds_store(folder: Path) -> bool:
     return (folder / "CURRENT").exists()
 
 
+def is_new(folder: Path) -> bool:
+    """Whether the folder is missing or empty. A damaged store may lack any one file, and must be reported."""
+    try:
+        return all(path.name in ("lost+found", FOUNDER) for path in folder.iterdir())
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
+
+
 def all_left(folder: Path) -> str:
     """Return the message for a ring that has no members left."""
     return f"the cluster has removed all nodes in {folder}; empty it, and begin anew or join afresh"
@@ -292,10 +306,11 @@ def save(folder: Path, plan: RingPlan) -> None:
         LayoutError: it can't be written.
     """
     try:
-        folder.mkdir(parents=True, exist_ok=True)
+        make_private(folder)
         content = msgspec.json.format(msgspec.json.encode(plan), indent=2) + b"\n"
-        # The layout of cores has no options, and a service's operators read it.
-        secret.replace_file(folder / PLAN, content, 0o644 if plan.is_of_cores and not plan.options else 0o600)
+        secret.replace_file(folder / PLAN, content)
+    except StoreError as error:
+        raise LayoutError(str(error)) from error
     except OSError as error:
         raise LayoutError(f"can't write to {folder}: {error.strerror}") from error
 

@@ -41,7 +41,7 @@ from ourodb.cql.wire.requests import (
     decoding_batch,
 )
 from ourodb.cql.wire.responses import encode_schema_change, encode_set_keyspace
-from ourodb.errors import InvalidRequest, OuroError, Outdated, TruncateError
+from ourodb.errors import InvalidRequest, OuroError, Outdated, TruncateError, Unauthorized
 from ourodb.query.analysis.ddl import analyse_ddl
 from ourodb.query.coordinator.cas import Bound, distinct_plans
 from ourodb.query.coordinator.coordinator import Coordinator
@@ -54,7 +54,7 @@ from ourodb.query.plan.select import SelectPlan
 from ourodb.query.plan.transaction import TransactionPlan
 from ourodb.query.session.access.audit import ALWAYS, AuditedStatement, BatchText, Journal
 from ourodb.query.session.access.roles import RoleStatements
-from ourodb.query.session.access.users import User
+from ourodb.query.session.access.users import User, alters_postgres
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.bundles import Bundles
 from ourodb.query.session.changes import put_off
@@ -143,12 +143,15 @@ class QueryProcessor:
         journal: Journal,
         tallies: Tallies,
         prepared_bytes_max: int,
+        is_guarded: Callable[[], bool],
     ) -> None:
         """Args:
         address: where this node's clients connect.
         infos: describes this node and the others.
         keepers: each may retain the rows of a table that was dropped or truncated.
+        is_guarded: whether it takes a login to alter PostgreSQL's keyspace.
         """
+        self._is_guarded = is_guarded
         clock, scheduler, peers = ports.clock, ports.scheduler, coordinator.peers
         self._infos = infos
         self.compiler = compiler = Compiler(metadata.view, rows, reads, tallies)
@@ -442,8 +445,22 @@ class QueryProcessor:
 
     # Schema
 
+    def _check_counters(self, change: TruncateTable) -> None:
+        """A node that misses a TRUNCATE would add to its old share of a counter, and so bring that back."""
+        table = self.schema.table(change.keyspace, change.table)
+        down = [node for node in self.compiler.view.members if not self._coordinator.peers.up.get(node)]
+        if down and table and table.is_counter and not self._coordinator.orders_by_arrival(change.keyspace):
+            raise TruncateError(
+                f"Cannot truncate the counters of {change.keyspace}.{change.table} while node {down[0]} is down; start"
+                " or remove that node, or drop the table and create it again"
+            )
+
     def _run_ddl(self, session: Session, plan: DdlPlan, answer: Answer) -> None:
         answer.about, answer.noted_ns = AuditedStatement("schema", plan.text), ALWAYS
+        if session.user is None and alters_postgres(plan) and self._is_guarded():
+            raise Unauthorized(
+                f"Keyspace {POSTGRES_KEYSPACE} has PostgreSQL's data: log in as a superuser, or use ouro storage"
+            )
         data_centers = dict(Counter([member.data_center for member in self.compiler.view.members.values()]))
         with against_schema():
             checked = analyse_ddl(
@@ -456,6 +473,8 @@ class QueryProcessor:
         change = checked.change
         if isinstance(change, CreateFunction | CreateAggregate):
             self.functions.check_enabled()
+        if isinstance(change, TruncateTable):
+            self._check_counters(change)
         answer.will_come()
         now_us = self._timestamps.next_us()
         if isinstance(change, TruncateTable):

@@ -24,7 +24,7 @@ from ourodb.server.admin.restore_routes import RestoreEnd, RestoreRoutes
 from ourodb.server.admin.snapshot_routes import SnapshotRoutes
 from ourodb.server.net import page
 from ourodb.server.net.admin import Kind, Reply, Route, answered
-from ourodb.server.net.gate import LOGIN, MONITOR, NOTHING, OPERATE, READ, READY, RESTORE, SUPERUSER
+from ourodb.server.net.gate import LOGIN, METRICS, MONITOR, NOTHING, OPERATE, READ, READY, RESTORE, SUPERUSER
 from ourodb.server.net.peers import PeerTransport
 
 PAGE: Final = [Route("GET", path, MONITOR, None, page.serve, Kind.RAW) for path in page.FILES]
@@ -56,7 +56,7 @@ def route_table(
     return [
         *PAGE,
         Route("GET", READY, NOTHING, None, readiness.respond, Kind.RAW),
-        Route("GET", "/metrics", MONITOR, None, metrics, Kind.METRICS),
+        Route("GET", METRICS, MONITOR, None, metrics, Kind.METRICS),
         Route("GET POST", "/status", MONITOR, bodies.Scope, report_status),
         Route("GET POST", "/ring", MONITOR, bodies.Lookup, partial(status.ring_report, node)),
         Route("GET POST", "/ranges", MONITOR, bodies.Ranges, reports.ranges),

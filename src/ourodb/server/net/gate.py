@@ -4,6 +4,9 @@ A caller either logs in as a role (HTTP Basic), and needs the permissions of the
 the cluster's secret (``ourodb.base.secret``), and may do everything. The permission to operate the ring isn't full
 control: a request that could grant all rights needs a superuser or the secret, even where clients don't log in.
 
+A *guarded* node (``Member.is_guarded``) asks its callers although CQL asks none. It leaves open only the metrics, and
+the feed of CQL's tables, which any CQL client could read.
+
 The node's own jobs (``backup.jobs``) present a key that the node draws at its start, and hands them on their standard
 input. They need no TLS: their traffic never leaves the machine, and the node's certificate may not be one for clients.
 """
@@ -40,6 +43,7 @@ SUPERUSER: Final[Needs] = (("", ""),)
 
 READY: Final = "/ready"
 """Reports only whether the node serves and has caught up. It is open to all, since probes have no password."""
+METRICS: Final = "/metrics"
 
 OPERATOR: Final = "operator"
 """The name in the audit log for a caller who knows the secret."""
@@ -79,7 +83,8 @@ class Gate:
     def __init__(self, node: Member, secret: bytes, port: int, *, asks_all: bool) -> None:
         """
         Args:
-            asks_all: CQL clients have to log in, and so do all callers here; else only for ``SUPERUSER``.
+            asks_all: CQL clients have to log in, and so do all callers here; else only for ``SUPERUSER``, or while
+                the node is guarded.
         """
         self._node = node
         self._secret = secret
@@ -104,7 +109,7 @@ class Gate:
         if self.is_own_job(authorization):
             return Admitted(OPERATOR, changes=False, sees_statements=True)
         changes = needs not in (NOTHING, MONITOR, READ, LOGIN)
-        if not needs or not (self._asks_all or needs == SUPERUSER):
+        if not self._asks(request, needs):
             return Admitted("", changes, sees_statements=True)
         name, refusal = await self._judge(needs, authorization, address)
         if refusal is not None:
@@ -113,6 +118,11 @@ class Gate:
         # A role may be called as the operator is.
         role = name if authorization.lower().startswith("basic") else ""
         return Admitted(name, changes, not role or not self._lacked(role, READ), role)
+
+    def _asks(self, request: str, needs: Needs) -> bool:
+        if not needs or self._asks_all or needs == SUPERUSER:
+            return bool(needs)
+        return needs != LOGIN and request.partition(" ")[2] != METRICS and self._node.is_guarded()
 
     async def note(
         self, name: str, address: str, what: str, asked: Mapping[str, Any] | None, error: str | None
@@ -128,7 +138,9 @@ class Gate:
         if kind.lower() == "bearer" and is_proof(said.strip(), self._secret, self._port, time.time()):
             return OPERATOR, None
         if kind.lower() != "basic":
-            return "", Refusal(401, "this node asks who you are: log in with the name and password of a role")
+            return "", Refusal(
+                401, "this node asks who you are: log in as a user, which ouro user add creates"
+            )
         try:
             name, _, password = b64decode(said.strip(), validate=True).decode().partition(":")
         except binascii.Error, UnicodeDecodeError:

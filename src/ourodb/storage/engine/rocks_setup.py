@@ -27,6 +27,7 @@ from rocksdict import (
 )
 
 from ourodb.base import limits
+from ourodb.base.private_folder import make_private
 from ourodb.errors import StoreError
 from ourodb.storage.engine.families import (
     DATA,
@@ -79,10 +80,7 @@ def open_engine(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
     Raises:
         StoreInUse, StoreDamaged, StoreError: it can't be opened; the message says what to do.
     """
-    try:
-        path.mkdir(parents=True, exist_ok=True)
-    except OSError as error:
-        raise StoreError(f"the data folder {path} can't be made: {error.strerror}") from error
+    make_private(path)
     # The usual cache has shards of half a MiB, and never keeps a larger block. One with a value of a few MiB would be
     # decompressed again for each of the small rows in it. The shards of this one have 32 MiB and more.
     cache = Cache.new_hyper_clock_cache(cache_bytes, 0)

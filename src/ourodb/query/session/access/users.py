@@ -92,10 +92,7 @@ class User:
         elif kind is DdlPlan:
             for need in needs_of(plan.statement, plan.keyspace, schema):
                 self.check(*need)
-            is_closed = (
-                isinstance(plan.statement, ast.AlterKeyspace) and plan.statement.name == POSTGRES_KEYSPACE
-            )
-            if is_closed and not self.is_superuser:
+            if alters_postgres(plan) and not self.is_superuser:
                 raise Unauthorized(
                     f"Only superusers can alter keyspace {POSTGRES_KEYSPACE}, which has PostgreSQL's data"
                 )
@@ -157,6 +154,11 @@ class AnonymousUser(User):
 
     def may(self, permission: str, resource: str) -> bool:
         return True
+
+
+def alters_postgres(plan: DdlPlan) -> bool:
+    """Whether a statement alters PostgreSQL's keyspace. No other statement can name it."""
+    return isinstance(plan.statement, ast.AlterKeyspace) and plan.statement.name == POSTGRES_KEYSPACE
 
 
 def _is_read_by_all(table: Table) -> bool:
