@@ -24,8 +24,8 @@ from ourodb.connectors.moving.stages import Move
 from ourodb.testing.process import until
 
 READY = "Verified, and in step"
-OF_DATABASE = """SELECT split_part(unnest(setconfig), '=', 1) FROM pg_db_role_setting JOIN pg_database ON oid = setdatabase
-    WHERE setrole = 0 AND datname = current_database()"""
+OF_DATABASE = """SELECT split_part(unnest(setconfig), '=', 1)
+    FROM pg_db_role_setting JOIN pg_database ON oid = setdatabase WHERE setrole = 0 AND datname = current_database()"""
 LIKE_SOURCE = "TEMPLATE template0 LOCALE_PROVIDER libc LOCALE 'C'"
 
 
