@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import json
-import operator
-import re
 import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from itertools import filterfalse
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Any
@@ -111,15 +108,13 @@ class Moving:
             self.process.wait()
 
     def assert_equal_dumps(self, *options: str) -> None:
-        """But for the settings of the source's server, which the cluster has as those of the database."""
-        carried = {name for (name,) in sql(self.target, OF_DATABASE)} - {
-            name for (name,) in sql(self.source, OF_DATABASE)
-        }
-        for name in carried:
-            assert operator.eq(*self.both(f"SHOW {name}")), name
-        setting = re.compile(rb"ALTER DATABASE .*? SET \"?(?:%b)\"? TO " % "|".join(carried).encode())
+        """The cluster has the settings of the source's server as those of the database, so the source gets these."""
+        [(database,)] = sql(self.source, "SELECT quote_ident(current_database())")
+        theirs, ours = self.both(OF_DATABASE)
+        for (name,) in {*ours} - {*theirs}:
+            sql(self.source, f"ALTER DATABASE {database} SET {name} FROM CURRENT")
         with sorted_dump(self.source, *options) as theirs, sorted_dump(self.target, *options) as ours:
-            for their_line, our_line in zip(theirs, filterfalse(setting.match, ours), strict=True):
+            for their_line, our_line in zip(theirs, ours, strict=True):
                 assert their_line == our_line, (their_line[:300], our_line[:300])
 
     def leftovers(self) -> list[tuple[Any, ...]]:

@@ -146,7 +146,7 @@ def test_the_time_zone_is_corrected_during_the_move(moving):
     [(name,)] = sql(move.source, "SELECT quote_ident(current_database())")
     sql(move.source, f"ALTER DATABASE {name} SET timezone = 'Asia/Tokyo'")
     assert "time zone Asia/Tokyo" in move.catch_up()
-    sql(move.source, f"ALTER ROLE postgres IN DATABASE {name} SET timezone = UTC")
+    move.both(f"ALTER ROLE postgres IN DATABASE {name} SET timezone = UTC")
     move.run("--switch")
     assert move.both(
         """SET timezone = UTC; SET enable_seqscan = off; SET enable_indexonlyscan = off;

@@ -15,10 +15,11 @@ from typing import Final, Literal, NamedTuple
 
 from ourodb.connectors.importing.job import Display
 from ourodb.connectors.moving import rehearsal, schema
-from ourodb.connectors.moving.ends import Ends, digest
+from ourodb.connectors.moving.ends import EXCLUSION_SETTING, Ends, digest
 from ourodb.connectors.moving.ledger import Ledger
 from ourodb.connectors.moving.schema import Entry
 from ourodb.connectors.problems import ImportProblem
+from ourodb.cql.types.base import quote_string
 
 Verdict = Literal["equal", "refused", "differs"]
 
@@ -79,7 +80,7 @@ class SchemaDiff:
             ]
             for dumped in (
                 schema.dump(self._ends.source, self._ends.renamed),
-                schema.dump(self._ends.target, gives_way=False),
+                self._dump_without_excluded(),
             )
         )
         theirs, ours = _texts(entries), _texts(own)
@@ -90,6 +91,14 @@ class SchemaDiff:
             for title in titles
             if verdicts.get(title) not in ("equal", "refused")
         ]
+
+    def _dump_without_excluded(self) -> list[Entry]:
+        """The cluster may have its own table under the name of one that has stayed in the source."""
+        pattern = self._ends.source.value(f"SELECT current_setting('{EXCLUSION_SETTING}', true)") or ""
+        self._ends.target.rows(f"SET {EXCLUSION_SETTING} = {quote_string(pattern)}")
+        entries = schema.dump(self._ends.target, gives_way=False)
+        self._ends.target.rows(f"RESET {EXCLUSION_SETTING}")
+        return entries
 
     def reconcile(self, entries: Sequence[Entry], *, accepts_loss: bool) -> None:
         """Record the source's migrations that the cluster has too, so that only new objects remain to be restored.
