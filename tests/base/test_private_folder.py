@@ -16,6 +16,6 @@ def test_a_new_folder_and_an_open_one_are_closed(tmp_path):
 
 def test_a_folder_of_all_users_is_refused_and_stays_open(tmp_path):
     tmp_path.chmod(0o1777)
-    with pytest.raises(StoreError, match="name a new folder inside it"):
+    with pytest.raises(StoreError, match="name a folder inside it"):
         make_private(tmp_path)
     assert tmp_path.stat().st_mode & 0o7777 == 0o1777
