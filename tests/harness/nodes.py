@@ -25,12 +25,15 @@ from typing import Any
 from tests.harness import fork
 from tests.harness.guard import GUARD
 from tests.harness.ports import of_worker
+from tests.harness.released import UNPACKED
 
 from ourodb.base.secret import proof, secret_of
 from ourodb.client.local.process import start_detached
 from ourodb.testing.process import ServerProcess
 
 ADMIN_SECONDS_MAX = 10
+FOUNDER = "--founder=on"
+"""It spares a test ``ouro init``. Earlier releases need neither, and refuse the option."""
 PORTS = range(10_000, 20_000)
 """Below those that the system hands out by itself, to clients as well."""
 
@@ -123,7 +126,7 @@ class NodeProcess(ServerProcess):
             str(self.port),
             "--admin-port",
             str(self.admin_port),
-            "--founder=on",
+            *([] if self._is_released() else [FOUNDER]),
             *self.options,
         ]
 
@@ -177,6 +180,9 @@ class NodeProcess(ServerProcess):
         """Its metrics by name."""
         found = re.findall(r"^(\w+) (\S+)$", self._ask("metrics", None).decode(), re.MULTILINE)
         return {name.removesuffix("_total"): float(value) for name, value in found}
+
+    def _is_released(self):
+        return Path(self.environment.get("PYTHONPATH", "")).resolve().parent == UNPACKED.resolve()
 
     def _secret(self):
         options = [word for option in self.options for word in option.split("=", 1)]

@@ -11,6 +11,7 @@ from unittest.mock import patch
 
 from tests.harness import conda
 from tests.harness.guard import GUARD
+from tests.harness.nodes import FOUNDER
 from tests.harness.released import PROJECT, RELEASE_4, VERSIONS, sources
 from tests.postgres.builds import ASSERTIONS, checking_compiler
 from tests.postgres.rings import shared_programs
@@ -49,6 +50,7 @@ class UpgradableNode(RingNode):
 
     def _start(self, arguments, log, given):
         environment = _environment(self.data.parent, given, self._ring.release)
+        arguments = [word for word in arguments if word != FOUNDER]
         process = start_detached(_command(arguments, self.entry), log, environment)
         GUARD.process(process.pid)
         return process
